@@ -87,7 +87,7 @@ func TestUninstallBesideALivingCluster(t *testing.T) {
 	postgrestest.Exec(t, own, "CREATE TABLE t (id int)", "SET synchronous_commit = local", "SET application_name = '"+catalog.ApplicationName+" test'")
 	// waitingCommits makes the server a leader whose sidecar is gone, and returns the outcomes of two commits that wait there.
 	waitingCommits := func(role string) <-chan error {
-		postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('quorate_1', 'pgoutput')")
+		postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('quorate_0000000000000001', 'pgoutput')")
 		postgrestest.RequireStandby(t, own, catalog.ApplicationName)
 		outcomes := make(chan error, 2)
 		for database, statement := range map[string]string{"app": "INSERT INTO t VALUES (1)", "template1": "CREATE ROLE " + role} {
@@ -133,7 +133,7 @@ func TestUninstallBesideALivingCluster(t *testing.T) {
 	uninstall(three, true, "--writable")
 
 	outcomes = waitingCommits("lost_too")
-	postgrestest.Exec(t, own, "SELECT pg_drop_replication_slot('quorate_1')")
+	postgrestest.Exec(t, own, "SELECT pg_drop_replication_slot('quorate_0000000000000001')")
 	uninstall(three, false)
 	if first, second := <-outcomes, <-outcomes; first == nil || second == nil {
 		t.Errorf("a commit is acknowledged by a region whose replication slot was dropped: %v, %v", first, second)
@@ -148,7 +148,7 @@ func TestUninstallBesideALivingCluster(t *testing.T) {
 
 	// A restored copy has the label of its backup, and no replication slot.
 	outcomes = waitingCommits("restored")
-	postgrestest.Exec(t, own, "SELECT pg_drop_replication_slot('quorate_1')",
+	postgrestest.Exec(t, own, "SELECT pg_drop_replication_slot('quorate_0000000000000001')",
 		"DO $$ BEGIN EXECUTE format('COPY (SELECT) TO %L', current_setting('data_directory') || '/backup_label.old'); END $$")
 	uninstall(three, true)
 	if err := errors.Join(<-outcomes, <-outcomes); err != nil {

@@ -202,8 +202,8 @@ start_nats
 fires QuorateFeedGap
 
 echo "== a row is missing on $follower"
-sql "$follower" -c 'SET default_transaction_read_only = off' -c 'SET synchronous_commit = local' -c "SELECT pg_replication_origin_create('quorate_alerts_test')" \
-	-c "SELECT pg_replication_origin_session_setup('quorate_alerts_test')" -c 'DELETE FROM held WHERE id = 1' >/dev/null
+sql "$follower" -c 'SET default_transaction_read_only = off' -c 'SET synchronous_commit = local' -c "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_create('quorate_0000000000000001_alerts_test')" \
+	-c "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('quorate_0000000000000001_alerts_test')" -c 'DELETE FROM held WHERE id = 1' >/dev/null
 sql "$leader" -c 'UPDATE held SET id = 3 WHERE id = 1'
 fires QuorateReplayStopped
 echo "== the alerts fire when they should"

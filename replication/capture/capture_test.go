@@ -295,15 +295,15 @@ func replayedTransactions(t *testing.T, server *postgres.Server) {
 	db.capture(r)
 	replay := postgrestest.Connect(t, server, db.name)
 	postgrestest.Exec(t, replay, "SET synchronous_commit = local",
-		"SELECT pg_replication_origin_create('quorate_main')", "SELECT pg_replication_origin_create('elsewhere')",
-		"SELECT pg_replication_origin_session_setup('quorate_main')",
+		"SELECT pg_replication_origin_create('quorate_0000000000000001')", "SELECT pg_replication_origin_create('quorate_migration')",
+		"SELECT pg_replication_origin_session_setup('quorate_0000000000000001')",
 		"BEGIN", "SELECT pg_replication_origin_xact_setup('0/70', now())", "INSERT INTO t VALUES (1)", "COMMIT")
 	end := db.lsn("SELECT pg_current_wal_insert_lsn()")
 	for reached := entry.LSN(0); reached < end; {
 		reached = r.next(t, "position").lsn
 	}
 	// Of another origin, such as a native subscription: a local write like any.
-	postgrestest.Exec(t, replay, "SELECT pg_replication_origin_session_reset()", "SELECT pg_replication_origin_session_setup('elsewhere')",
+	postgrestest.Exec(t, replay, "SELECT pg_replication_origin_session_reset()", "SELECT pg_replication_origin_session_setup('quorate_migration')",
 		"BEGIN", "SELECT pg_replication_origin_xact_setup('0/80', now())", "INSERT INTO t VALUES (2)", "COMMIT")
 	if got := render(t, r.next(t, "entry").payload.Body); !strings.Contains(got, `{"id":"2"}`) {
 		t.Fatal(got)
@@ -316,7 +316,7 @@ func replayedTransactions(t *testing.T, server *postgres.Server) {
 	if len(r.begins) != 2 {
 		t.Fatalf("the handler was asked about %d transactions, want 2", len(r.begins))
 	}
-	postgrestest.Exec(t, replay, "SELECT pg_replication_origin_session_reset()", "SELECT pg_replication_origin_drop('quorate_main')", "SELECT pg_replication_origin_drop('elsewhere')")
+	postgrestest.Exec(t, replay, "SELECT pg_replication_origin_session_reset()", "SELECT pg_replication_origin_drop('quorate_0000000000000001')", "SELECT pg_replication_origin_drop('quorate_migration')")
 }
 
 // Replay of a shard moves its position and notes sequence marks also where it changes no row. That must not look
@@ -325,7 +325,7 @@ func movedPositions(t *testing.T, server *postgres.Server) {
 	db := newDatabase(t, server, "CREATE SCHEMA quorate", "CREATE TABLE quorate.position(slot int PRIMARY KEY)", "CREATE TABLE quorate.last_mark(value int)",
 		"CREATE SCHEMA eu", "CREATE TABLE eu.t(id int PRIMARY KEY)")
 	replay := postgrestest.Connect(t, server, db.name)
-	postgrestest.Exec(t, replay, "SET synchronous_commit = local", "SELECT pg_replication_origin_create('quorate_eu')", "SELECT pg_replication_origin_session_setup('quorate_eu')")
+	postgrestest.Exec(t, replay, "SET synchronous_commit = local", "SELECT pg_replication_origin_create('quorate_0000000000000001_shared1')", "SELECT pg_replication_origin_session_setup('quorate_0000000000000001_shared1')")
 	const mark = "INSERT INTO quorate.last_mark VALUES (1)"
 	for slot, sql := range []string{"SELECT", "INSERT INTO eu.t VALUES (1)", mark, mark + "; INSERT INTO eu.t VALUES (2)"} {
 		postgrestest.Exec(t, replay, "BEGIN", "SELECT pg_replication_origin_xact_setup('0/70', now())", sql, fmt.Sprintf("INSERT INTO quorate.position VALUES (%d)", slot), "COMMIT")
@@ -338,7 +338,7 @@ func movedPositions(t *testing.T, server *postgres.Server) {
 	if err != nil || !slices.Equal(changed, []string{"eu:true", "eu:true", ":false"}) {
 		t.Errorf("changes in schemas %q, %v; want two in eu, and then one in main", changed, err)
 	}
-	postgrestest.Exec(t, replay, "SELECT pg_replication_origin_session_reset()", "SELECT pg_replication_origin_drop('quorate_eu')")
+	postgrestest.Exec(t, replay, "SELECT pg_replication_origin_session_reset()", "SELECT pg_replication_origin_drop('quorate_0000000000000001_shared1')")
 }
 
 // A publication FOR ALL TABLES includes the bookkeeping tables. Their changes must not

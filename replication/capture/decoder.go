@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"quorate/replication/entry"
+	"quorate/replication/ownname"
 )
 
 // postgresEpoch is the time from which PostgreSQL's protocol counts microseconds.
@@ -161,7 +162,7 @@ func (d *decoder) onOrigin(m []byte) error {
 	if !d.tx.open || len(m) < 10 {
 		return errShort
 	}
-	d.tx.replayed = bytes.HasPrefix(m[9:], []byte(OriginPrefix))
+	d.tx.replayed = ownname.IsOrigin(m[9 : len(m)-1])
 	if d.tx.replayed && d.tx.disposition != 0 {
 		return errors.New("origin after a change was kept")
 	}

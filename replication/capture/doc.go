@@ -18,8 +18,8 @@
 //     confirmed may come again, and must be recognised by content, not by position. The
 //     same commit gives the same entry (see package entry) in every stream; only the
 //     attempt number of its fragments differs.
-//   - Never an entry: what replay wrote here (its transaction has an origin whose name
-//     begins with OriginPrefix), tables of schema quorate, logical messages whose prefix
+//   - Never an entry: what replay wrote here (its transaction has an origin that
+//     ownname.Origin matches), tables of schema quorate, logical messages whose prefix
 //     begins with quorate.local, and those of applications that follow no signed mark.
 //     A transaction with nothing else is only a position.
 //   - The first message with entry.TagPrefix, or signed with entry.SignedTagPrefix, gives a

@@ -7,10 +7,6 @@ import (
 	"quorate/replication/entry"
 )
 
-// OriginPrefix begins the name of every replication origin under which entries
-// are replayed: a transaction with such an origin is not local.
-const OriginPrefix = "quorate"
-
 // Begin is what is known about a local transaction when its first change arrives. It
 // has already committed on this server.
 type Begin struct {

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/entry"
+	"quorate/replication/ownname"
 	"quorate/replication/wal"
 )
 
@@ -123,5 +123,5 @@ func (i *inspector) Commit(ctx context.Context, at entry.LSN, xid uint32) (Commi
 		}
 		return err
 	})
-	return Commit{Replayed: strings.HasPrefix(name, OriginPrefix), Subtransactions: record.Subtransactions}, err
+	return Commit{Replayed: ownname.IsOrigin([]byte(name)), Subtransactions: record.Subtransactions}, err
 }

@@ -199,7 +199,7 @@ func runningLikeWhole(t *testing.T, server *postgres.Server, seed uint64) {
 	r := rand.New(rand.NewPCG(seed, 0))
 	db := newDatabase(t, server)
 	var writers []*writer
-	for i, origin := range []string{"", "", fmt.Sprint("subscription_", seed), fmt.Sprint("quorate_", seed)} {
+	for i, origin := range []string{"", "", fmt.Sprint("quorate_migration_", seed), fmt.Sprint("quorate_0000000000000001_", seed)} {
 		w := &writer{conn: postgrestest.Connect(t, server, db.name), table: fmt.Sprint("t", i), savepoints: -1}
 		db.exec("CREATE TABLE " + w.table + " (id int PRIMARY KEY, n int, v text)")
 		if origin != "" {
@@ -296,7 +296,7 @@ func (d *database) sameAsAtCommit(t *testing.T, excuses ...Reason) *assembler {
 // A block names no origin if the transaction begins with a message, as a large batch of replay does.
 func originOfTheCommit(t *testing.T, server *postgres.Server) {
 	db := newDatabase(t, server, "CREATE TABLE t (id int)")
-	for _, origin := range []string{"quorate_first", "other_first"} {
+	for _, origin := range []string{"quorate_0000000000000001_first", "quorate_first"} {
 		conn := postgrestest.Connect(t, server, db.name)
 		postgrestest.Exec(t, conn, fmt.Sprintf("SELECT pg_replication_origin_create('%s')", origin), fmt.Sprintf("SELECT pg_replication_origin_session_setup('%s')", origin),
 			"BEGIN", "SELECT pg_logical_emit_message(true, 'quorate.local', '')", "INSERT INTO t SELECT generate_series(1, 2000)", "COMMIT")

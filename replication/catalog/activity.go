@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/ownname"
 )
 
 // Scripts end the sessions of a database before they drop or rename it: they call pg_terminate_backend for its rows in
@@ -21,8 +23,8 @@ const (
 	hideSessions = `DO $$ DECLARE original CONSTANT text := rtrim(pg_get_viewdef('` + activityView + `'::regclass), ';'); BEGIN
 		IF NOT ` + sessionsHidden + ` THEN
 			SET LOCAL lock_timeout = '50ms';
-			EXECUTE format('CREATE OR REPLACE VIEW ` + activityView + ` AS SELECT * FROM (%s) a WHERE (a.query = %L AND a.application_name LIKE %L) IS NOT TRUE',
-				original, '<insufficient privilege>', '` + ApplicationName + `%');
+			EXECUTE format('CREATE OR REPLACE VIEW ` + activityView + ` AS SELECT * FROM (%s) a WHERE (a.query = %L AND %s) IS NOT TRUE',
+				original, '<insufficient privilege>', $name$` + ownname.Session + `$name$);
 			EXECUTE format('COMMENT ON VIEW ` + activityView + ` IS %L', '` + activityComment + `' || original);
 		END IF; END $$`
 

@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/ownname"
 )
 
 // alterers selects the clients, in any database, whose transaction may have changed the row of
@@ -12,7 +14,7 @@ import (
 // has to tell. If that is a subtransaction, its transaction is the next older one, or older still.
 const alterers = `SELECT a.pid, a.backend_start, a.backend_type FROM pg_stat_activity a
 	WHERE a.backend_xid IS NOT NULL AND a.backend_type NOT IN (` + serversOwn + `)
-	  AND NOT (a.application_name LIKE '` + ApplicationName + `%' AND a.usename = session_user)
+	  AND NOT (` + ownname.Session + ` AND a.usename = session_user)
 	  AND (a.pid = (SELECT o.pid FROM pg_stat_activity o, pg_database d WHERE d.datname = $1 AND d.xmax <> '0'
 	                   AND age(o.backend_xid) >= age(d.xmax) ORDER BY age(o.backend_xid) LIMIT 1)
 	    OR a.pid IN (SELECT l.pid FROM pg_locks l WHERE l.relation = 'pg_db_role_setting'::regclass AND l.mode = 'RowExclusiveLock'))`

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/globals"
+	"quorate/replication/ownname"
 	"quorate/replication/pgsession"
 )
 
@@ -236,7 +237,7 @@ func UseOf(ctx context.Context, conn *pgx.Conn, database, process uint32) (u Use
 			LATERAL (SELECT EXISTS (SELECT FROM pg_roles r WHERE r.rolsuper AND pg_has_role(me.usesysid, r.oid, 'MEMBER'))) s (super),
 			LATERAL (SELECT count(*), count(*) FILTER (WHERE NOT s.super AND (r.rolsuper OR NOT pg_has_role(me.usesysid, r.oid, 'MEMBER') AND NOT pg_has_role(me.usesysid, 'pg_signal_backend', 'MEMBER')))
 				FROM pg_stat_activity a JOIN pg_roles r ON r.oid = a.usesysid WHERE a.datid = d.oid AND a.pid <> me.pid AND a.backend_type NOT IN (`+serversOwn+`)
-					AND NOT (a.application_name LIKE '`+ApplicationName+`%' AND a.usename = session_user)) o
+					AND NOT (`+ownname.Session+` AND a.usename = session_user)) o
 		WHERE d.oid = $1`, database, int32(process)).Scan(&u.Owns, &u.Template, &u.Inside, &u.Others, &u.Protected)
 	if err != nil && !errors.Is(err, pgx.ErrNoRows) {
 		return u, fmt.Errorf("look who uses the database: %w", err)
@@ -255,7 +256,7 @@ func EndClients(ctx context.Context, conn *pgx.Conn, database string) error {
 // EndOwnSessions terminates the sidecar's sessions in a database to which conn is not connected. It does not wait for their end.
 func EndOwnSessions(ctx context.Context, conn *pgx.Conn, database string) error {
 	_, err := conn.Exec(ctx, `SELECT pg_terminate_backend(a.pid) FROM pg_stat_activity a
-		WHERE a.datname = $1 AND a.application_name LIKE '`+ApplicationName+`%' AND a.usename = session_user AND a.wait_event IS DISTINCT FROM 'SyncRep'`, database)
+		WHERE a.datname = $1 AND `+ownname.Session+` AND a.usename = session_user AND a.wait_event IS DISTINCT FROM 'SyncRep'`, database)
 	if err != nil {
 		return fmt.Errorf("end the sidecar's sessions in database %s: %w", database, err)
 	}

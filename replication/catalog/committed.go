@@ -16,6 +16,7 @@ import (
 
 	"quorate/replication/entry"
 	"quorate/replication/globals"
+	"quorate/replication/ownname"
 	"quorate/tick"
 )
 
@@ -82,7 +83,7 @@ const undecided = `SELECT a.pid, a.backend_start, a.backend_type, x.next::text::
 	FROM pg_catalog.pg_stat_activity a, pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot()) x (next)
 	WHERE a.backend_xid IS NOT NULL AND a.backend_type NOT IN (` + serversOwn + `)
 	  AND (a.wait_event IN ('ClientRead', 'PgSleep') OR a.wait_event_type = 'Lock') IS NOT TRUE
-	  AND (a.application_name LIKE '` + ApplicationName + `%' AND a.usename = session_user AND a.wait_event IS DISTINCT FROM 'SyncRep') IS NOT TRUE`
+	  AND (` + ownname.Session + ` AND a.usename = session_user AND a.wait_event IS DISTINCT FROM 'SyncRep') IS NOT TRUE`
 
 // Settle finds the commits that wait when the WAL cannot tell which there are. It returns when each
 // transaction that had begun waits, has ended, or was seen before its commit. One that stays busy

@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/ownname"
 	"quorate/replication/sqltext"
 	"quorate/tick"
 )
@@ -58,7 +59,7 @@ func EndDraws(ctx context.Context, conn *pgx.Conn, of Schemas) (int, error) {
 	// Usually only replay has a transaction id here, which is quick to check.
 	var writers bool
 	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_stat_get_activity(NULL)
-		WHERE backend_xid IS NOT NULL AND pid <> pg_backend_pid() AND application_name NOT LIKE '`+ApplicationName+`%')`).Scan(&writers)
+		WHERE backend_xid IS NOT NULL AND pid <> pg_backend_pid() AND (`+ownname.Session+` AND usename = session_user) IS NOT TRUE)`).Scan(&writers)
 	if err != nil {
 		return 0, fail(err)
 	}
@@ -101,7 +102,7 @@ func AwaitRunningStatements(ctx context.Context, conn *pgx.Conn, within time.Dur
 		var running bool
 		err := conn.QueryRow(ctx, `SELECT coalesce($1, now()), EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND backend_type = 'client backend'
 			AND state = 'active' AND query_start < coalesce($1, now()) AND wait_event IS DISTINCT FROM 'SyncRep' AND pid <> pg_backend_pid()
-			AND application_name NOT LIKE '`+ApplicationName+`%')`, since).Scan(&since, &running)
+			AND (`+ownname.Session+` AND usename = session_user) IS NOT TRUE)`, since).Scan(&since, &running)
 		if err != nil {
 			return fmt.Errorf("wait for running statements: %w", err)
 		}

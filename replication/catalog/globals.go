@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/globals"
+	"quorate/replication/ownname"
 )
 
 // LeaveRolesOut sets whether this region omits roles and their privileges from what it
@@ -133,7 +134,7 @@ var errRenamedMeanwhile = errors.New("another session has renamed a role while t
 func requireNames(ctx context.Context, conn globals.Conn, recorded, atFirst map[uint32]string, want globals.State) error {
 	var now map[uint32]string
 	err := conn.QueryRow(ctx, `SELECT coalesce(jsonb_object_agg(a.oid, a.rolname), '{}') FROM unnest($1::oid[]) r (oid) JOIN pg_catalog.pg_authid a ON a.oid = r.oid
-		WHERE NOT starts_with(a.rolname, 'quorate_')`, slices.Collect(maps.Keys(recorded))).Scan(&now)
+		WHERE a.rolname !~ '`+ownname.DroppedRole+`'`, slices.Collect(maps.Keys(recorded))).Scan(&now)
 	if err != nil {
 		return fmt.Errorf("read the names of the replicated roles: %w", err)
 	}

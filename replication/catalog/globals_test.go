@@ -73,7 +73,7 @@ func globalsAreTheSame(t *testing.T, shards ...catalog.Placed) {
 		postgrestest.Exec(t, client, "CREATE SCHEMA eu")
 		place(t, own, shards...)
 	}
-	postgrestest.Exec(t, follower, "SELECT pg_replication_origin_create('here'), pg_replication_origin_session_setup('here')",
+	postgrestest.Exec(t, follower, "SELECT pg_replication_origin_create('here'), set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('here')",
 		"CREATE ROLE local LOGIN", "CREATE ROLE met NOLOGIN")
 
 	const steps = `

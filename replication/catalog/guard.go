@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/globals"
+	"quorate/replication/ownname"
 	"quorate/replication/pgsession"
 )
 
@@ -208,7 +209,7 @@ func eachNeighbour(ctx context.Context, conn *pgx.Conn, replicated string, templ
 	f func(ctx context.Context, name string, template bool, other *pgx.Conn) error, failed func(name string, err error)) error {
 	rows, err := conn.Query(ctx, `SELECT d.datname, d.datistemplate FROM pg_database d WHERE d.datallowconn AND ($2 OR NOT d.datistemplate)
 		AND d.datname <> ALL (ARRAY[$1::text, $1 || '_quorate_seed', $1 || '_quorate_old', $1 || '_quorate_try'])
-		AND (d.oid NOT IN (`+globals.FurtherOIDs+`) AND d.datname !~ '^quorate_(seed|new|old)_' OR starts_with(d.datname, '`+StrayPrefix+`')) ORDER BY 1`, replicated, templates)
+		AND (d.oid NOT IN (`+globals.FurtherOIDs+`) AND d.datname !~ '`+ownname.LoadingDatabase+`' AND d.datname <> '`+OldPrefix+`' || d.oid OR starts_with(d.datname, '`+StrayPrefix+`')) ORDER BY 1`, replicated, templates)
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ DECLARE
     made regclass;
 BEGIN
     IF current_database() = replicated OR current_database() ~ current_setting('quorate.scratch')
-       OR NOT EXISTS (SELECT FROM pg_database d, pg_replication_origin o WHERE d.datname = replicated AND o.roname LIKE 'quorate%') THEN
+       OR NOT EXISTS (SELECT FROM pg_database d, pg_replication_origin o WHERE d.datname = replicated AND o.roname ~ '^quorate_[0-9a-f]{16}(_|$)') THEN
         RETURN;
     END IF;
     IF TG_EVENT = 'table_rewrite' THEN
@@ -37,7 +37,7 @@ DECLARE
     replicated text := current_setting('quorate.replicated');
 BEGIN
     IF current_database() <> replicated AND current_database() !~ current_setting('quorate.scratch')
-       AND EXISTS (SELECT FROM pg_database d, pg_replication_origin o WHERE d.datname = replicated AND o.roname LIKE 'quorate%') THEN
+       AND EXISTS (SELECT FROM pg_database d, pg_replication_origin o WHERE d.datname = replicated AND o.roname ~ '^quorate_[0-9a-f]{16}(_|$)') THEN
         RAISE EXCEPTION USING ERRCODE = '0A000',
             MESSAGE = format('table %s is closed to writes: database %I is local to this server', TG_RELID::regclass, current_database()),
             HINT = 'Replicate the database with paxosctl database replicate, or move its tables with pg_dump: see docs/guides/databases.md.';

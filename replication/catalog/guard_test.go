@@ -20,7 +20,7 @@ func guarded(t *testing.T) (*postgres.Server, *pgx.Conn) {
 	t.Helper()
 	s := postgrestest.Start(t, nil)
 	own := sidecar(t, s)
-	postgrestest.Exec(t, own, "CREATE DATABASE app", "SELECT pg_replication_origin_create('quorate_0123')", "CREATE ROLE plain LOGIN")
+	postgrestest.Exec(t, own, "CREATE DATABASE app", "SELECT pg_replication_origin_create('quorate_0000000000000001')", "CREATE ROLE plain LOGIN")
 	guard(t, own)
 	return s, own
 }

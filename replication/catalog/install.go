@@ -27,6 +27,7 @@ var files embed.FS
 
 // objectFiles are listed in the order in which they must be run.
 var objectFiles = []string{
+	"sidecar",
 	"level",
 	"dumps",
 	"grants",
@@ -103,8 +104,7 @@ const (
 )
 
 // ApplicationName is the beginning of the application_name of every session of a
-// sidecar. Sessions with it that belong to the sidecar's own role are never terminated
-// here.
+// sidecar. ownname.Session tells those from the sessions of clients.
 const ApplicationName = "quorate"
 
 // LimitSetting is the database setting that saves the operator's connection limit while

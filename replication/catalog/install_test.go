@@ -98,7 +98,7 @@ func TestInstallIsIdempotentAndUninstallLeavesNothing(t *testing.T) {
 	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "other", Region: "r1"}); !errors.Is(err, catalog.ErrOtherCluster) {
 		t.Errorf("install for another cluster: %v", err)
 	}
-	postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('quorate_r1', 'pgoutput')", "SELECT pg_replication_origin_create('quorate_main')")
+	postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('quorate_0000000000000001', 'pgoutput')", "SELECT pg_replication_origin_create('quorate_0000000000000001')")
 	if err := catalog.SetReadOnlyDefault(ctx(t), own, true); err != nil {
 		t.Fatal(err)
 	}

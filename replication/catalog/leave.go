@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/ownname"
 )
 
 // leftSetting is on for a database that has left a cluster which may go on. It outlasts Uninstall, and tells
@@ -15,7 +17,7 @@ const leftSetting = "quorate.left_cluster"
 // A copy has no replication slot. But an operator may have dropped that of a region, because it kept WAL for a sidecar that
 // was gone. Then COMMIT still waits for the sidecar, and the server did not begin with a backup.
 func ServesRegion(ctx context.Context, conn *pgx.Conn) (serves bool, err error) {
-	err = conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name LIKE 'quorate\_%')
+	err = conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name ~ '`+ownname.LastingSlot+`')
 		OR starts_with(ltrim(current_setting('synchronous_standby_names'), '"'), $1) AND (pg_stat_file('backup_label.old', true)).size IS NULL`, ApplicationName).Scan(&serves)
 	if err != nil {
 		return false, fmt.Errorf("find out whether the server is a restored copy: %w", err)

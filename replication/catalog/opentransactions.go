@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/globals"
+	"quorate/replication/ownname"
 )
 
 // OpenTransaction is one that a transfer of leadership would end. It has nothing of a statement's text.
@@ -39,7 +40,7 @@ type Writes struct {
 // furtherWriter is true of a client that has written in a further database. Only a session in that database could tell which
 // lock is the one on its fence.
 const furtherWriter = `(s.backend_xid IS NOT NULL AND s.backend_type = 'client backend' AND s.datid IN (` + globals.FurtherOIDs + `)
-	AND NOT (s.application_name LIKE '` + ApplicationName + `%' AND s.usename = session_user))`
+	AND NOT (` + ownname.Session + ` AND s.usename = session_user))`
 
 // OpenTransactions lists the transactions that take part in these writes, and those of some further processes,
 // the oldest first. It leaves out those that wait in COMMIT with nothing to follow. A request that commits on its way,

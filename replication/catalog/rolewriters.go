@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"quorate/replication/ownname"
 	"quorate/tick"
 )
 
@@ -13,7 +14,7 @@ import (
 const clientTransactions = `SELECT a.pid, a.backend_start, a.backend_type, x.next::text::bigint + pg_catalog.age(x.next::xid) - pg_catalog.age(a.backend_xid) AS xid
 	FROM pg_catalog.pg_stat_activity a, pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot()) x (next)
 	WHERE a.backend_xid IS NOT NULL AND a.backend_type NOT IN (` + serversOwn + `)
-	  AND (a.application_name LIKE '` + ApplicationName + `%' AND a.usename = session_user) IS NOT TRUE`
+	  AND (` + ownname.Session + ` AND a.usename = session_user) IS NOT TRUE`
 
 // RoleWriters returns the transactions of clients that have locked a catalog of roles or databases
 // for writing. Commands on roles and ALTER DATABASE keep that lock until their COMMIT returns.

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/globals"
+	"quorate/replication/ownname"
 	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
 	"quorate/tick"
@@ -34,7 +35,7 @@ const candidates = `
 		  FROM pg_stat_activity a
 		 WHERE a.datname = $1 AND a.pid <> pg_backend_pid()
 		   AND a.backend_type NOT IN (` + serversOwn + `) AND (a.backend_type <> ` + cron + ` OR a.backend_xid IS NOT NULL)
-		   AND NOT (a.application_name LIKE '` + ApplicationName + `%' AND a.usename = session_user) AND `
+		   AND NOT (` + ownname.Session + ` AND a.usename = session_user) AND `
 
 // isGone is a condition on t, one of the candidates: it runs nothing more, and holds no lock on what is replicated.
 const isGone = `CASE WHEN t.parting THEN ` + hasNoticedSignal + ` ELSE false END`

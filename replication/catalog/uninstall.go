@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/ownname"
 	"quorate/replication/pgsession"
 	"quorate/tick"
 )
@@ -18,8 +19,8 @@ type UninstallOptions struct {
 }
 
 // Uninstall removes everything that Quorate created in this database, in the further ones and on this
-// server: triggers, event triggers, schemas, publication, replication slots and origins
-// whose names begin with "quorate", settings made with ALTER SYSTEM, and the guard in the
+// server: triggers, event triggers, schemas, publication, its replication slots and
+// origins, settings made with ALTER SYSTEM, and the guard in the
 // other databases. The sidecar
 // must have stopped: if a replication slot is in use, nothing is changed, because COMMIT would
 // return before any other region has the transaction. It can be repeated.
@@ -70,7 +71,7 @@ func Uninstall(ctx context.Context, conn *pgx.Conn, o UninstallOptions) error {
 			return fmt.Errorf("drop replication slot %s (stop the sidecar first): %w", slot, err)
 		}
 	}
-	if err := commitLocally(ctx, conn, "SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin WHERE roname LIKE 'quorate%'"); err != nil {
+	if err := commitLocally(ctx, conn, "SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin WHERE roname ~ '"+ownname.Origin+"'"); err != nil {
 		return fmt.Errorf("drop the replication origins: %w", err)
 	}
 	if err := releaseNeighbours(ctx, conn); err != nil {
@@ -89,7 +90,7 @@ func Uninstall(ctx context.Context, conn *pgx.Conn, o UninstallOptions) error {
 }
 
 // ownSlots is true for the replication slots of this database and of the further ones.
-const ownSlots = `(slot_name LIKE 'quorate%' AND database = current_database() OR slot_name ~ '^quorate_[0-9a-f]+_d[0-9a-f]+$')`
+const ownSlots = `(slot_name ~ '` + ownname.Slot + `' AND database = current_database() OR slot_name ~ '` + ownname.FurtherSlot + `')`
 
 // recordedNames returns the present names of the further databases that the first one records.
 func recordedNames(ctx context.Context, conn *pgx.Conn) (names []string, err error) {

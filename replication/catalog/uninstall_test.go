@@ -38,12 +38,12 @@ func TestUninstallBesideASidecarChangesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	name := query[string](t, own, "SELECT current_database()")
-	postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('quorate_used', 'pgoutput')")
+	postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('quorate_0000000000000001', 'pgoutput')")
 	sidecar, err := pgconn.Connect(ctx(t), s.DSN(name)+"?replication=database")
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = pglogrepl.StartReplication(ctx(t), sidecar, "quorate_used", 0, pglogrepl.StartReplicationOptions{PluginArgs: []string{"proto_version '1'", "publication_names 'quorate'"}})
+	err = pglogrepl.StartReplication(ctx(t), sidecar, "quorate_0000000000000001", 0, pglogrepl.StartReplicationOptions{PluginArgs: []string{"proto_version '1'", "publication_names 'quorate'"}})
 	if err != nil {
 		t.Fatal(err)
 	}

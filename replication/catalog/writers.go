@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/ownname"
 )
 
 // writersBeside returns a condition for the writers that must end though the region goes on
@@ -21,13 +23,13 @@ func writersBeside(ctx context.Context, conn *pgx.Conn, spared []uint32) (string
 	const transaction = `concat(a.pid, '@', a.backend_xid, '@', extract(epoch FROM a.xact_start))`
 	look := fmt.Sprintf(`SELECT coalesce(array_agg(%[1]s), '{}') FROM pg_stat_activity a
 		WHERE a.datname = current_database() AND a.pid <> pg_backend_pid() AND a.backend_type NOT IN (%[2]s)
-		  AND NOT (a.application_name LIKE '%[3]s%%' AND a.usename = session_user) AND ($2::text[] IS NULL OR %[1]s = ANY ($2)) AND %[4]s
+		  AND NOT (%[3]s AND a.usename = session_user) AND ($2::text[] IS NULL OR %[1]s = ANY ($2)) AND %[4]s
 		  AND NOT EXISTS (SELECT FROM pg_locks l WHERE l.pid = a.pid AND l.locktype = 'advisory' AND l.classid = %[5]d AND l.objsubid = 2 AND l.objid::bigint = ANY ($1))
 		  AND EXISTS (SELECT FROM pg_locks l JOIN pg_class c ON c.oid = l.relation AND c.relpersistence <> 't' JOIN pg_namespace n ON n.oid = c.relnamespace
 				LEFT JOIN quorate.shard s ON s.apart AND n.nspname = ANY (s.schemas)
 			WHERE l.pid = a.pid AND l.granted AND l.mode NOT IN ('AccessShareLock', 'ShareUpdateExclusiveLock', 'SIReadLock')
 			  AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database()) AND coalesce(s.number, 1) <> ALL ($1))`,
-		transaction, serversOwn, ApplicationName, writers, enteredLocks)
+		transaction, serversOwn, ownname.Session, writers, enteredLocks)
 	groups := make([]int64, len(spared))
 	for i, group := range spared {
 		groups[i] = int64(group)

@@ -2,7 +2,8 @@ package globals
 
 import (
 	"fmt"
-	"strings"
+
+	"quorate/replication/ownname"
 )
 
 // asidePrefix begins the names of dropped roles that this server still has: another role has taken
@@ -24,7 +25,7 @@ func (a *application) putAside(have, want State, known Known) error {
 				return err
 			}
 		}
-		if !strings.HasPrefix(r.Name, asidePrefix) {
+		if !ownname.IsDroppedRole(r.Name) {
 			if err := a.renameAside(r.Name); err != nil {
 				return err
 			}

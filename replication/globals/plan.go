@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/ownname"
 	"quorate/replication/sqltext"
 )
 
@@ -276,7 +277,7 @@ func (p *planner) leaves(role string) bool {
 	}
 	// A provisional State may be older than the role, unless it says what became of it.
 	gone := !p.want.Provisional || slices.Contains(p.want.Dropped, role) || slices.ContainsFunc(p.want.Renamed, func(c Change) bool { return c.From == role })
-	return gone && slices.Contains(p.known.Roles, role) || strings.HasPrefix(role, asidePrefix)
+	return gone && slices.Contains(p.known.Roles, role) || ownname.IsDroppedRole(role)
 }
 
 // translated returns the wanted memberships as this server's version of PostgreSQL has them.

@@ -38,6 +38,7 @@ func fixed() map[string]string {
 		"default_transaction_deferrable": "off",
 		"quorate.commit":                 "",
 		"quorate.shard":                  "",
+		"quorate.sidecar":                "on", // see quorate.is_sidecar
 
 		"check_function_bodies":             "on",
 		"client_min_messages":               "notice", // the installed SQL talks in notices

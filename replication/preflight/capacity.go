@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/replication/ownname"
 )
 
 const (
@@ -51,13 +52,13 @@ func readBounds(ctx context.Context, conn *pgx.Conn) ([]bound, error) {
 	connections := connectionsBound
 	var installed bool
 	err := conn.QueryRow(ctx, `SELECT
-			current_setting('max_replication_slots')::int, (SELECT count(*) FROM pg_replication_slots WHERE NOT temporary AND slot_name NOT LIKE $1),
-			o.name, current_setting(o.name)::int, (SELECT count(*) FROM pg_replication_origin_status WHERE external_id NOT LIKE $1),
-			current_setting('max_wal_senders')::int, 1 + (SELECT count(*) FROM pg_stat_replication r WHERE application_name NOT LIKE $1
-				AND NOT EXISTS (SELECT FROM pg_replication_slots s WHERE s.active_pid = r.pid AND s.slot_name LIKE $1)),
+			current_setting('max_replication_slots')::int, (SELECT count(*) FROM pg_replication_slots WHERE NOT temporary AND slot_name !~ $1),
+			o.name, current_setting(o.name)::int, (SELECT count(*) FROM pg_replication_origin_status WHERE external_id !~ $2),
+			current_setting('max_wal_senders')::int, 1 + (SELECT count(*) FROM pg_stat_replication r WHERE NOT `+ownname.Session+`
+				AND NOT EXISTS (SELECT FROM pg_replication_slots s WHERE s.active_pid = r.pid AND s.slot_name ~ $1)),
 			current_setting('max_connections')::int, to_regclass('quorate.shard') IS NOT NULL
 		FROM (SELECT CASE WHEN current_setting('max_active_replication_origins', true) IS NULL THEN 'max_replication_slots' ELSE 'max_active_replication_origins' END) o (name)`,
-		catalog.ApplicationName+"%").
+		ownname.Slot, ownname.Origin).
 		Scan(&slots.have, &slots.fixed, &origins.setting, &origins.have, &origins.fixed, &senders.have, &senders.fixed, &connections.have, &installed)
 	if err == nil && installed {
 		var shards int

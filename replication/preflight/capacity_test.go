@@ -18,7 +18,7 @@ func TestDatabasesMax(t *testing.T) {
 		want int
 	}{
 		{"SELECT", 5},
-		{"SELECT pg_create_logical_replication_slot('quorate_0123_d0000000000000001', 'pgoutput')", 5},
+		{"SELECT pg_create_logical_replication_slot('quorate_0000000000000001_d0000000000000001', 'pgoutput')", 5},
 		{"SELECT pg_create_physical_replication_slot('standby')", 4},
 	} {
 		postgrestest.Exec(t, own, step.sql)

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/replication/ownname"
 	"quorate/replication/pgversion"
 )
 
@@ -123,13 +124,13 @@ func Check(ctx context.Context, conn *pgx.Conn, o CheckOptions) (ServerInfo, []P
 	var senders, slots, origins, connections, reserved int
 	var serves bool // as a region
 	err = conn.QueryRow(ctx, `SELECT
-		current_setting('max_wal_senders')::int - (SELECT count(*) FROM pg_stat_replication WHERE application_name NOT LIKE $2 || '%'),
-		current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots WHERE slot_name NOT LIKE $2 || '%'),
+		current_setting('max_wal_senders')::int - (SELECT count(*) FROM pg_stat_replication WHERE NOT `+ownname.Session+`),
+		current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots WHERE slot_name !~ $2),
 		coalesce(current_setting('max_active_replication_origins', true), current_setting('max_replication_slots'))::int
-			- (SELECT count(*) FROM pg_replication_origin_status s JOIN pg_replication_origin o ON o.roident = s.local_id WHERE o.roname NOT LIKE $2 || '%'),
+			- (SELECT count(*) FROM pg_replication_origin_status s JOIN pg_replication_origin o ON o.roident = s.local_id WHERE o.roname !~ $3),
 		current_setting('max_connections')::int,
 		current_setting('superuser_reserved_connections')::int,
-		EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1 OR $1 = '' AND slot_name LIKE $2 || '%' AND database = current_database())`, o.ReplicationSlot, catalog.ApplicationName).
+		EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1 OR $1 = '' AND slot_name ~ $2 AND database = current_database())`, o.ReplicationSlot, ownname.Slot, ownname.Origin).
 		Scan(&senders, &slots, &origins, &connections, &reserved, &serves)
 	if err != nil {
 		return fail("free resources", err)

@@ -28,7 +28,7 @@ func TestCheck(t *testing.T) {
 	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	own := postgrestest.Connect(t, s, "postgres")
-	info, problems, err := preflight.Check(ctx(t), own, preflight.CheckOptions{ReplicationSlot: "quorate_r1"})
+	info, problems, err := preflight.Check(ctx(t), own, preflight.CheckOptions{ReplicationSlot: "quorate_0000000000000001"})
 	if err != nil || len(problems) != 0 {
 		t.Fatalf("a fit server: %v, %v", problems, err)
 	}
@@ -38,11 +38,11 @@ func TestCheck(t *testing.T) {
 
 	postgrestest.Exec(t, own, "CREATE ROLE standby REPLICATION LOGIN", "CREATE ROLE plain LOGIN", "CREATE DATABASE other", "CREATE DATABASE postgres_quorate_old",
 		"CREATE SUBSCRIPTION s CONNECTION 'dbname=x' PUBLICATION p WITH (connect = false)",
-		"SELECT pg_create_physical_replication_slot('quorate_r1')")
+		"SELECT pg_create_physical_replication_slot('quorate_0000000000000001')")
 	for _, db := range []string{"other", "postgres_quorate_old"} {
 		postgrestest.Exec(t, postgrestest.Connect(t, s, db), "CREATE TABLE t ()")
 	}
-	_, problems, err = preflight.Check(ctx(t), own, preflight.CheckOptions{ReplicationSlot: "quorate_r1"})
+	_, problems, err = preflight.Check(ctx(t), own, preflight.CheckOptions{ReplicationSlot: "quorate_0000000000000001"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -86,7 +86,7 @@ func TestCheckWhileItRuns(t *testing.T) {
 	t.Parallel()
 	s := postgrestest.Start(t, map[string]string{"wal_level": "logical", "max_replication_slots": "2"})
 	own := postgrestest.Connect(t, s, "postgres")
-	postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('quorate_0123', 'pgoutput')")
+	postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('quorate_0000000000000001', 'pgoutput')")
 	if _, problems, err := preflight.Check(ctx(t), own, preflight.CheckOptions{}); err != nil || len(problems) != 0 {
 		t.Errorf("%v, %v", problems, err)
 	}

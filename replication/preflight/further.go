@@ -10,11 +10,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/catalog"
+	"quorate/replication/ownname"
 	"quorate/replication/pgsession"
 )
 
 // furtherBySlots is an array with the names of the further databases. Every role may read slots, but not origins.
-const furtherBySlots = `ARRAY(SELECT DISTINCT database::text FROM pg_replication_slots WHERE slot_name ~ '^quorate_[0-9a-f]+_d[0-9a-f]+$'
+const furtherBySlots = `ARRAY(SELECT DISTINCT database::text FROM pg_replication_slots WHERE slot_name ~ '` + ownname.FurtherSlot + `'
 	AND database <> current_database() AND NOT starts_with(database, 'quorate_') ORDER BY 1)`
 
 // Further returns the names of the further databases of a region. conn leads to its first one.

@@ -41,9 +41,9 @@ func TestFurtherDatabases(t *testing.T) {
 	postgrestest.Exec(t, own, "CREATE DATABASE old ENCODING 'SQL_ASCII' LOCALE 'C' TEMPLATE template0", "CREATE DATABASE wiki")
 	want(adopts, []string{"old", "shop", "wiki"}, "4 databases to replicate, and max_replication_slots = 6 limits it to 3", "database old: it has encoding SQL_ASCII")
 
-	postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('quorate_01', 'pgoutput')")
-	postgrestest.Exec(t, shop, "SELECT pg_create_logical_replication_slot('quorate_01_d0000000000000002', 'pgoutput')")
-	running := preflight.CheckOptions{ReplicationSlot: "quorate_01", Guarded: true, ServerOnly: true}
+	postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('quorate_0000000000000001', 'pgoutput')")
+	postgrestest.Exec(t, shop, "SELECT pg_create_logical_replication_slot('quorate_0000000000000001_d0000000000000002', 'pgoutput')")
+	running := preflight.CheckOptions{ReplicationSlot: "quorate_0000000000000001", Guarded: true, ServerOnly: true}
 	want(adopts, []string{"shop"})
 	want(running, []string{"shop"})
 	postgrestest.Exec(t, shop, "CREATE SUBSCRIPTION s CONNECTION 'dbname=x' PUBLICATION p WITH (connect = false)")
@@ -55,7 +55,7 @@ func TestFurtherDatabases(t *testing.T) {
 		_, problems, err := preflight.Check(ctx(t), own, running)
 		must(t, err)
 		return slices.ContainsFunc(problems, func(p preflight.Problem) bool {
-			return p.Fatal && p.Text == "replication slot quorate_01_d0000000000000002 was invalidated"
+			return p.Fatal && p.Text == "replication slot quorate_0000000000000001_d0000000000000002 was invalidated"
 		})
 	})
 }

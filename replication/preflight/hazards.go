@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/replication/ownname"
 	"quorate/replication/sqltext"
 )
 
@@ -74,10 +75,10 @@ func openTransactions(ctx context.Context, conn *pgx.Conn, idleMax, openMax time
 	rows, err := conn.Query(ctx, `SELECT pid, coalesce(usename, ''), application_name, state LIKE 'idle in transaction%',
 			extract(epoch FROM clock_timestamp() - xact_start)::float8, extract(epoch FROM clock_timestamp() - state_change)::float8
 		FROM pg_stat_activity
-		WHERE backend_type = 'client backend' AND application_name NOT LIKE $1 || '%' AND wait_event IS DISTINCT FROM 'SyncRep'
-			AND (state LIKE 'idle in transaction%' AND state_change < clock_timestamp() - $2::float8 * interval '1 second'
-				OR xact_start < clock_timestamp() - $3::float8 * interval '1 second')
-		ORDER BY xact_start LIMIT $4`, catalog.ApplicationName, idleMax.Seconds(), openMax.Seconds(), hazardsMax)
+		WHERE backend_type = 'client backend' AND NOT `+ownname.Session+` AND wait_event IS DISTINCT FROM 'SyncRep'
+			AND (state LIKE 'idle in transaction%' AND state_change < clock_timestamp() - $1::float8 * interval '1 second'
+				OR xact_start < clock_timestamp() - $2::float8 * interval '1 second')
+		ORDER BY xact_start LIMIT $3`, idleMax.Seconds(), openMax.Seconds(), hazardsMax)
 	if err != nil {
 		return nil, err
 	}
@@ -109,10 +110,10 @@ func seconds(s float64) time.Duration {
 // keptWAL finds replication slots for which the server keeps WAL that nobody reads. No
 // setting bounds that, because Quorate's own slot must never be invalidated.
 func keptWAL(ctx context.Context, conn *pgx.Conn) ([]Problem, error) {
-	rows, err := conn.Query(ctx, `SELECT slot_name, active, slot_name LIKE $1 || '\_%', coalesce(pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn), 0)::bigint AS kept
+	rows, err := conn.Query(ctx, `SELECT slot_name, active, slot_name ~ $1, coalesce(pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn), 0)::bigint AS kept
 		FROM pg_replication_slots
-		WHERE NOT temporary AND (NOT active AND slot_name NOT LIKE $1 || '\_%' OR pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn) > $2)
-		ORDER BY kept DESC LIMIT $3`, catalog.ApplicationName, int64(walKeptMax), hazardsMax)
+		WHERE NOT temporary AND (NOT active AND slot_name !~ $1 OR pg_wal_lsn_diff(pg_current_wal_lsn(), restart_lsn) > $2)
+		ORDER BY kept DESC LIMIT $3`, ownname.Slot, int64(walKeptMax), hazardsMax)
 	if err != nil {
 		return nil, err
 	}

@@ -62,7 +62,7 @@ func TestHazardsAndTheirFixes(t *testing.T) {
 		}
 		return found
 	}
-	postgrestest.Exec(t, own, "CREATE TABLE t (id int)", "INSERT INTO t VALUES (1), (1)", "SELECT pg_create_logical_replication_slot('quorate_1', 'pgoutput')")
+	postgrestest.Exec(t, own, "CREATE TABLE t (id int)", "INSERT INTO t VALUES (1), (1)", "SELECT pg_create_logical_replication_slot('quorate_0000000000000001', 'pgoutput')")
 	if found := hazards(); len(found) != 0 {
 		t.Fatalf("nothing is wrong, and told is %v", found)
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"quorate/replication/entry"
+	"quorate/replication/ownname"
 )
 
 // The server sends capture what replay has written, row by row, and no later commit before it is through:
@@ -30,7 +31,7 @@ const unpublishSQL = `UPDATE pg_catalog.pg_publication SET pubinsert = false, pu
 	  AND NOT EXISTS (` + slotsOfOthers + `)`
 
 // slotsOfOthers finds the replication slots of this database's own subscribers.
-const slotsOfOthers = `SELECT FROM pg_catalog.pg_replication_slots WHERE database = current_database() AND NOT starts_with(slot_name::text, 'quorate_')`
+const slotsOfOthers = `SELECT FROM pg_catalog.pg_replication_slots WHERE database = current_database() AND slot_name !~ '` + ownname.Slot + `'`
 
 // unpublishing is how far a batch has come with that.
 type unpublishing struct {

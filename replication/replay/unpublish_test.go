@@ -3,6 +3,7 @@ package replay
 import (
 	"context"
 	"fmt"
+	"hash/crc32"
 	"slices"
 	"testing"
 
@@ -26,7 +27,7 @@ type captured struct {
 
 func newCaptured(t *testing.T) *captured {
 	c := &captured{pair: newPair(t), during: func() {}}
-	c.origin, c.slotName = capture.OriginPrefix+"_"+c.origin, "quorate_"+c.destDB
+	c.origin, c.slotName = "quorate_0000000000000001_"+c.origin, fmt.Sprintf("quorate_%016x", crc32.ChecksumIEEE([]byte(c.destDB)))
 	c.both("CREATE SCHEMA eu", "CREATE TABLE eu.t (id int PRIMARY KEY, n int)")
 	postgrestest.Exec(t, c.target, "CREATE PUBLICATION quorate FOR ALL TABLES")
 	c.makeSlot(c.slotName)
@@ -104,7 +105,7 @@ func TestLargeBatchIsNotPublished(t *testing.T) {
 		postgrestest.Exec(t, conn, fmt.Sprintf("INSERT INTO eu.t VALUES (%d, 0); UPDATE eu.t SET n = 1 WHERE id = %[1]d; DELETE FROM eu.t WHERE id = %[1]d", id))
 	}
 	spanning, foreign := postgrestest.Connect(t, c.server, c.destDB), postgrestest.Connect(t, c.server, c.destDB)
-	postgrestest.Exec(t, foreign, "SELECT pg_replication_origin_create('of_"+c.destDB+"')", "SELECT pg_replication_origin_session_setup('of_"+c.destDB+"')")
+	postgrestest.Exec(t, foreign, "SELECT pg_replication_origin_create('of_"+c.destDB+"')", "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('of_"+c.destDB+"')")
 	postgrestest.Exec(t, spanning, "BEGIN")
 	write(spanning, -1)
 	write(c.target, -2)

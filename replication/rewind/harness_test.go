@@ -48,7 +48,7 @@ func newWorld(t testing.TB) *world {
 	t.Helper()
 	s := shared.Server(t)
 	databases++
-	w := &world{t: t, server: s, names: [2]string{fmt.Sprintf("healthy%d", databases), fmt.Sprintf("region%d", databases)}, origin: fmt.Sprintf("quorate_%d", databases)}
+	w := &world{t: t, server: s, names: [2]string{fmt.Sprintf("healthy%d", databases), fmt.Sprintf("region%d", databases)}, origin: fmt.Sprintf("quorate_%016x", databases)}
 	admin, err := pgx.Connect(context.Background(), s.DSN("postgres"))
 	if err != nil {
 		t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"quorate/replication/ownname"
 	"quorate/sidecar/gateway/notify"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/script"
@@ -38,7 +39,7 @@ const askChannels = `SELECT c, pg_catalog.encode(pg_catalog.convert_to(c, pg_cat
 // ifReplicated is for a witness, which does not know the name of the first database. Sessions with
 // a database that is not replicated must not hear that.
 const ifReplicated = ` WHERE EXISTS (SELECT FROM pg_catalog.pg_replication_slots
-	WHERE database OPERATOR(pg_catalog.=) pg_catalog.current_database() AND pg_catalog.starts_with(slot_name, 'quorate_'))`
+	WHERE database OPERATOR(pg_catalog.=) pg_catalog.current_database() AND slot_name OPERATOR(pg_catalog.~) '` + ownname.LastingSlot + `')`
 
 // askText returns a text of the server in the client's encoding.
 const askText = `SELECT pg_catalog.convert_from(pg_catalog.decode($1, 'hex'), pg_catalog.getdatabaseencoding())`

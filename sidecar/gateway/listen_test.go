@@ -145,7 +145,7 @@ func TestListen(t *testing.T) {
 	t.Run("a witness tells the replicated database by its slot", func(t *testing.T) {
 		postgrestest.Exec(t, r1, "LISTEN c")
 		defer postgrestest.Exec(t, r1, "UNLISTEN c")
-		for want, step := range []string{"SELECT", "SELECT pg_create_logical_replication_slot('quorate_1', 'pgoutput', true)"} {
+		for want, step := range []string{"SELECT", "SELECT pg_create_logical_replication_slot('quorate_0000000000000001', 'pgoutput', true)"} {
 			postgrestest.Exec(t, r1, step)
 			if tag, err := r1.Exec(t.Context(), askChannels+ifReplicated); err != nil || tag.RowsAffected() != int64(want) {
 				t.Errorf("%v, %v; want %d channels", tag, err, want)

@@ -74,7 +74,7 @@ const commitsQuery = `
 SELECT pg_catalog.pg_current_wal_flush_lsn()::text, a.backend_xid::text::bigint,
        CASE WHEN a.state = 'active' AND a.query ~* '^\s*(commit|end)\M[^;]*;?\s*$' THEN a.query_start END, coalesce(a.wait_event = 'SyncRep', false)
   FROM (SELECT) one LEFT JOIN pg_catalog.pg_stat_get_activity(NULL) a
-    ON a.backend_xid IS NOT NULL AND a.backend_type = 'client backend' AND NOT pg_catalog.starts_with(a.application_name, $1)`
+    ON a.backend_xid IS NOT NULL AND a.backend_type = 'client backend' AND pg_catalog.split_part(a.application_name, ' ', 1) <> $1`
 
 // lookAtCommits leaves out the sidecar's own sessions, whose names begin with a prefix.
 func lookAtCommits(ctx context.Context, conn *pgx.Conn, ownPrefix string) (entry.LSN, wait.Sessions, error) {

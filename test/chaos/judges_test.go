@@ -198,11 +198,11 @@ func (r *run) canTell(ctx context.Context) error {
 				return err
 			}
 			defer conn.Close(ctx)
-			_, err = conn.Exec(ctx, `SELECT pg_replication_origin_create('quorate_nemesis'); SELECT pg_replication_origin_session_setup('quorate_nemesis')`)
+			_, err = conn.Exec(ctx, `SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_create('quorate_0000000000000001_nemesis'); SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('quorate_0000000000000001_nemesis')`)
 			if err == nil {
 				_, err = conn.Exec(ctx, sql)
 			}
-			_, after := conn.Exec(ctx, `SELECT pg_replication_origin_session_reset(); SELECT pg_replication_origin_drop('quorate_nemesis')`)
+			_, after := conn.Exec(ctx, `SELECT pg_replication_origin_session_reset(); SELECT pg_replication_origin_drop('quorate_0000000000000001_nemesis')`)
 			return errors.Join(err, after)
 		}
 	}

@@ -62,7 +62,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "skip the origin check",
 		breaks: "capture proposes transactions that replay wrote as if this region had committed them",
 		edits: []edit{
-			{"replication/capture/decoder.go", "\td.tx.replayed = bytes.HasPrefix(", "\td.tx.replayed = !ON && bytes.HasPrefix("},
+			{"replication/capture/decoder.go", "\td.tx.replayed = ownname.IsOrigin(", "\td.tx.replayed = !ON && ownname.IsOrigin("},
 		},
 		scenario: "nothing_is_replaced",
 	},

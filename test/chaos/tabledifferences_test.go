@@ -64,7 +64,7 @@ var mutantsOfDifferences = []mutant{
 	{
 		name:    "a role that was put aside is sent",
 		breaks:  "a region that leads sends a dropped role that its server still has",
-		objects: []edit{{"globals", "WHERE starts_with(a.rolname, 'quorate_dropped_'))\n", "WHERE false)\n"}},
+		objects: []edit{{"globals", "WHERE a.rolname ~ '^quorate_dropped_[0-9]+$')\n", "WHERE false)\n"}},
 		tests:   []string{followerKeeps + "a_role_that_cannot_be_dropped"},
 	},
 	{

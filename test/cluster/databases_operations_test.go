@@ -33,7 +33,7 @@ func TestDatabasesForOperators(t *testing.T) {
 
 	// An origin keeps the sidecar from noticing the write, as it does not notice a damaged disk.
 	runOn(t, in(follower, "my shop"), "SET synchronous_commit = local", "SET session_replication_role = replica",
-		"SELECT pg_replication_origin_create('quorate_test')", "SELECT pg_replication_origin_session_setup('quorate_test')", "UPDATE orders SET item = 'salt' WHERE id = 2")
+		"SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_create('quorate_0000000000000001_test')", "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('quorate_0000000000000001_test')", "UPDATE orders SET item = 'salt' WHERE id = 2")
 	c.awaitOutput(`rows of public.orders \(database my shop\) in `+follower, "status")
 	mustHold(t, "the repair", c.ctl("verify", "--database=my shop", "public.orders", "--repair"), follower+": 1 row repaired")
 

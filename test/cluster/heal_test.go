@@ -20,10 +20,10 @@ import (
 // do by taking on the replication origin of replay.
 func (c *Cluster) byHand(region string, statements ...string) {
 	c.t.Helper()
-	c.Exec(region, "SELECT pg_replication_origin_create('quorate_by_hand') WHERE pg_replication_origin_oid('quorate_by_hand') IS NULL")
+	c.Exec(region, "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_create('quorate_0000000000000001_by_hand') WHERE pg_replication_origin_oid('quorate_0000000000000001_by_hand') IS NULL")
 	conn := c.Connect(region)
 	defer conn.Close(context.Background())
-	must(c.t, conn, append([]string{asOperator, "SET synchronous_commit = local", "SELECT pg_replication_origin_session_setup('quorate_by_hand')"}, statements...)...)
+	must(c.t, conn, append([]string{asOperator, "SET synchronous_commit = local", "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('quorate_0000000000000001_by_hand')"}, statements...)...)
 }
 
 // readers read a table in regions continuously, like clients that reconnect when their

@@ -35,8 +35,8 @@ func TestLargeTransactionOfAnotherShard(t *testing.T) {
 	must(t, watcher, "SELECT pg_drop_replication_slot('quorate_watcher')")
 	c.AwaitEqual()
 
-	must(t, c.Connect("r1"), "SET synchronous_commit = local", "SELECT pg_replication_origin_create('elsewhere')",
-		"SELECT pg_replication_origin_session_setup('elsewhere')", "INSERT INTO eu.orders VALUES (-7)")
+	must(t, c.Connect("r1"), "SET synchronous_commit = local", "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_create('elsewhere')",
+		"SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('elsewhere')", "INSERT INTO eu.orders VALUES (-7)")
 	c.Eventually(time.Minute, "the commit past the fence to be discarded", func(context.Context) error {
 		if r := c.replica("r1"); r.Discarded == "" {
 			return fmt.Errorf("r1 is %s: %s", r.State, r.Health)

@@ -157,8 +157,8 @@ func divergentBesideBusyShard(t *testing.T, c *Cluster) {
 		t.Fatal("r2 takes no orders")
 	}
 	// The fence lets sessions pass that replay, and capture knows replay by the name.
-	must(t, forged, asOperator, "SET synchronous_commit = local", "SELECT pg_replication_origin_create('elsewhere')",
-		"SELECT pg_replication_origin_session_setup('elsewhere')", "INSERT INTO shared VALUES (2000)")
+	must(t, forged, asOperator, "SET synchronous_commit = local", "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_create('elsewhere')",
+		"SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('elsewhere')", "INSERT INTO shared VALUES (2000)")
 	<-ended
 	c.Eventually(time.Minute, "the commit in main to be discarded", func(context.Context) error {
 		if r := c.replica("r2"); r.Discarded == before {

@@ -140,7 +140,7 @@ func (c *Cluster) behindReplay(region string, statements ...string) {
 	defer cancel()
 	conn := c.Connect(region)
 	must(c.t, conn, asOperator)
-	for _, sql := range []string{"SELECT pg_replication_origin_create('quorate_test')", "SELECT pg_replication_origin_session_setup('quorate_test')", "SET session_replication_role = replica"} {
+	for _, sql := range []string{"SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_create('quorate_0000000000000001_test')", "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('quorate_0000000000000001_test')", "SET session_replication_role = replica"} {
 		if _, err := conn.Exec(ctx, sql); err != nil {
 			c.t.Fatal(err)
 		}

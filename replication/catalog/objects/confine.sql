@@ -34,7 +34,7 @@ DECLARE
     copied oid;
 BEGIN
     IF quorate.lost_features() ? 'owners_code' THEN PERFORM quorate.require('owners_code'); END IF;
-    IF pg_replication_origin_session_is_setup() THEN
+    IF quorate.is_replay() THEN
         UPDATE pg_proc SET proowner = role WHERE oid = 'quorate.run_confined()'::regprocedure AND proowner <> role;
     ELSE
         copied := quorate.copy_runner(role);

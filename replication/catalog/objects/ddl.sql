@@ -1,8 +1,3 @@
--- is_replay reports whether the session replays the log.
-CREATE OR REPLACE FUNCTION quorate.is_replay() RETURNS boolean
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS
-$$ BEGIN RETURN pg_replication_origin_session_is_setup(); END $$;
-
 -- is_bookkeeping reports whether the sidecar itself makes the change. The sidecar's
 -- role is a superuser or can become one. Like everything that runs for each command
 -- this function is in PL/pgSQL, because the server plans a function in SQL again at
@@ -154,7 +149,7 @@ BEGIN
         -- the slot there, and it would keep the WAL of that server until its disk is full.
         PERFORM quorate.refuse_ddl(tag), quorate.refuse_subscription(tag);
     END IF;
-    IF pg_replication_origin_session_is_setup() THEN
+    IF quorate.is_replay() THEN
         RETURN;
     END IF;
     IF current_setting('quorate.quiet', true) IS DISTINCT FROM pg_current_wal_insert_lsn()::text THEN
@@ -238,7 +233,7 @@ BEGIN
                 (SELECT 'f' FROM pg_event_trigger_dropped_objects() d WHERE d.classid = 'pg_proc'::regclass AND NOT d.is_temporary LIMIT 1)), true),
             set_config('quorate.dropped_names', names, true), CASE WHEN names IS NOT NULL THEN set_config('quorate.has_dropped', 'on', true) END;
     PERFORM quorate.forget_dropped(), quorate.note_dropped_keys();
-    IF pg_replication_origin_session_is_setup() THEN
+    IF quorate.is_replay() THEN
         PERFORM quorate.remember_dropped();
     ELSE
         PERFORM quorate.await_holders(array_agg(d.objid)) FROM pg_event_trigger_dropped_objects() d WHERE d.objsubid > 0 HAVING count(*) > 0;

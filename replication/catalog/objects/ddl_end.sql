@@ -488,7 +488,7 @@ BEGIN
         END IF;
     END IF;
     traits := quorate.inspect_tables(tag, made.tables, made.indexes, made.temps);
-    IF pg_replication_origin_session_is_setup() THEN
+    IF quorate.is_replay() THEN
         IF quorate.lost_features() <> '{}' AND made.lasting THEN PERFORM quorate.require_for_ddl(tag, caller->>'role', NULL); END IF;
         PERFORM quorate.end_replayed_ddl(tag, made.tables);
         RETURN;

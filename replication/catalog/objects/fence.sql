@@ -198,9 +198,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS
 $$ SELECT nullif(p.state->>'leader', '') FROM quorate.published p
     WHERE p.shard = CASE WHEN EXISTS (SELECT FROM quorate.shard s WHERE s.name = leader.shard AND NOT s.apart) THEN quorate.shard() ELSE leader.shard END $$;
 
--- refuse raises 25006 unless the session replays the log. It runs as its owner, because
--- only a superuser may read the session's origin. It recognises replay by the origin
--- and not by session_replication_role, which any bulk loader sets. Clients repeat what
+-- refuse raises 25006 unless the session replays the log. session_replication_role,
+-- which any bulk loader sets, makes no difference. Clients repeat what
 -- fails with 25006, so a transaction that has written in another log gets 0A000: it would
 -- fail in every region. If the shard has got its log meanwhile, repeating helps.
 CREATE OR REPLACE FUNCTION quorate.refuse(shard text, command text) RETURNS void
@@ -210,7 +209,7 @@ DECLARE
     here  text;
     wrote text;
 BEGIN
-    IF pg_replication_origin_session_is_setup() THEN
+    IF quorate.is_replay() THEN
         RETURN; -- before all else: each statement of replay comes here
     END IF;
     wrote := nullif(current_setting('quorate.wrote', true), '');
@@ -393,7 +392,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$ SELECT quorate.guard_by
 CREATE OR REPLACE FUNCTION quorate.admit_ours() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF current_setting('application_name') LIKE 'quorate%' OR current_query() !~* '\m(copy|insert\s+into)\s+quorate\.' THEN
+    IF quorate.is_sidecar() OR current_setting('application_name') ~ '^quorate( |$)' OR current_query() !~* '\m(copy|insert\s+into)\s+quorate\.' THEN
         RETURN NEW;
     END IF;
     RETURN CASE WHEN NOT quorate.says(current_query(), '\m(copy|insert\s+into)\s+quorate\.') THEN NEW END;

@@ -134,7 +134,7 @@ LANGUAGE plpgsql AS $$
 DECLARE
     keys jsonb;
 BEGIN
-    IF pg_replication_origin_session_is_setup() THEN
+    IF quorate.is_replay() THEN
         RETURN;
     END IF;
     SELECT jsonb_object_agg(g.use, g.keys) INTO keys FROM (

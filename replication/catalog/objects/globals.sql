@@ -8,8 +8,8 @@
 CREATE OR REPLACE FUNCTION quorate.globals_of(text[]) RETURNS jsonb
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $state$
 SELECT CASE WHEN (SELECT l.level FROM quorate.level l) >= /* catalog.LevelSameServer */ THEN s.state ELSE s.state - 'server' END
-    || CASE WHEN EXISTS (SELECT FROM pg_authid a WHERE starts_with(a.rolname, 'quorate_dropped_'))
-            THEN jsonb_build_object('roles', jsonb_path_query_array(s.state, '$.roles[*] ? (!(@.name starts with "quorate_dropped_"))')) ELSE '{}' END FROM (
+    || CASE WHEN EXISTS (SELECT FROM pg_authid a WHERE a.rolname ~ '^quorate_dropped_[0-9]+$')
+            THEN jsonb_build_object('roles', jsonb_path_query_array(s.state, '$.roles[*] ? (!(@.name like_regex "^quorate_dropped_[0-9]+$"))')) ELSE '{}' END FROM (
 /* globals.Query */
 OFFSET 0) s (state)
 $state$;
@@ -478,7 +478,7 @@ BEGIN
             words := coalesce(words, regexp_split_to_array(folded, '[\x01-\x23\x25-\x2F\x3A-\x40\x5B-\x5E\x60\x7B-\x7F]+')); -- what no name has without quotes
             CONTINUE WHEN named.rolname::text <> ALL (words);
         END IF;
-        IF starts_with(named.rolname, 'quorate_dropped_') THEN
+        IF named.rolname ~ '^quorate_dropped_[0-9]+$' THEN
             RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate a command that names role %I, which only this region has', named.rolname),
                 HINT = 'The cluster has dropped that role. Drop what it owns in the other databases of this server, and then the role.';
         END IF;

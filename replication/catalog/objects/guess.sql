@@ -79,7 +79,7 @@ DECLARE
     relation  regclass;
 BEGIN
     GET DIAGNOSTICS context = PG_CONTEXT;
-    IF strpos(context, E'\n') > 0 OR to_regclass('quorate.open') IS NULL OR pg_replication_origin_session_is_setup()
+    IF strpos(context, E'\n') > 0 OR to_regclass('quorate.open') IS NULL OR quorate.is_replay()
        OR coalesce(current_setting('quorate.in_extension', true), '') NOT IN ('', '0') THEN
         RETURN;
     END IF;

@@ -22,7 +22,7 @@ DECLARE
     held     bigint;
     own      text;
 BEGIN
-    IF noted = 'decided' OR pg_replication_origin_session_is_setup() OR (SELECT l.level FROM quorate.level l) < /* catalog.LevelSameServer */ THEN
+    IF noted = 'decided' OR quorate.is_replay() OR (SELECT l.level FROM quorate.level l) < /* catalog.LevelSameServer */ THEN
         RETURN;
     END IF;
     IF NOT EXISTS (SELECT FROM quorate.shard) THEN

@@ -276,7 +276,7 @@ DECLARE
     root text[];
     leaf oid;
 BEGIN
-    IF pg_partition_root(relation) IS NULL OR pg_replication_origin_session_is_setup()
+    IF pg_partition_root(relation) IS NULL OR quorate.is_replay()
        OR (SELECT l.level FROM quorate.level l) < /* catalog.LevelRecords */ THEN
         RETURN;
     END IF;

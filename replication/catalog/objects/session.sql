@@ -60,7 +60,7 @@ DECLARE
         'lc_time', current_setting('lc_time'), 'lc_numeric', current_setting('lc_numeric'),
         'default_text_search_config', current_setting('default_text_search_config'));
 BEGIN
-    IF settings = current_setting('quorate.told', true) OR pg_replication_origin_session_is_setup()
+    IF settings = current_setting('quorate.told', true) OR quorate.is_replay()
        OR (SELECT l.level FROM quorate.level l) < /* catalog.LevelGlobals */ THEN
         RETURN;
     END IF;

@@ -49,7 +49,7 @@ DECLARE
     wrote text := nullif(current_setting('quorate.wrote', true), '');
     xid   xid8;
 BEGIN
-    IF pg_replication_origin_session_is_setup() THEN
+    IF quorate.is_replay() THEN
         RETURN;
     END IF;
     log := quorate.gate(shard);

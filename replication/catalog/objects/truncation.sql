@@ -6,7 +6,7 @@ DECLARE
     context text;
 BEGIN
     GET DIAGNOSTICS context = PG_CONTEXT;
-    IF context ~ ' quorate\.(empty_fence|move_gate)\(' OR current_setting('application_name') ~ '^quorate( |$)' THEN
+    IF context ~ ' quorate\.(empty_fence|move_gate)\(' OR quorate.is_sidecar() OR current_setting('application_name') ~ '^quorate( |$)' THEN
         RETURN NULL;
     END IF;
     RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot truncate table %s, which Quorate installed', TG_RELID::regclass),
@@ -20,7 +20,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS 
 DECLARE
     context text;
 BEGIN
-    IF current_setting('application_name') LIKE 'quorate%' THEN
+    IF quorate.is_sidecar() OR current_setting('application_name') ~ '^quorate( |$)' THEN
         RETURN NULL;
     END IF;
     GET DIAGNOSTICS context = PG_CONTEXT;

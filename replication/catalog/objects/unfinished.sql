@@ -106,7 +106,7 @@ CREATE OR REPLACE FUNCTION quorate.sends_unfinished() RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RETURN (SELECT l.level FROM quorate.level l) >= /* catalog.LevelUnfinished */
-       AND NOT pg_replication_origin_session_is_setup() AND NOT quorate.lost_features() ? 'table_changes';
+       AND NOT quorate.is_replay() AND NOT quorate.lost_features() ? 'table_changes';
 END $$;
 
 -- await_first_commit has first_commit run when the first transaction of a concurrent command commits.

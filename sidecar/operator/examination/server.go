@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/replication/ownname"
 	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
 	"quorate/sidecar/postgres/pgserver"
@@ -155,7 +156,7 @@ func (d *serverDisk) roomForCopy(ctx context.Context, conn *pgx.Conn) error {
 	}
 	var bytes int64
 	if err := conn.QueryRow(ctx, `SELECT sum(pg_database_size(d.oid))::bigint FROM pg_database d WHERE d.datname = current_database()
-		OR d.oid IN (SELECT datoid FROM pg_replication_slots WHERE slot_name ~ '^quorate_[0-9a-f]+_d')`).Scan(&bytes); err != nil {
+		OR d.oid IN (SELECT datoid FROM pg_replication_slots WHERE slot_name ~ '`+ownname.FurtherSlot+`')`).Scan(&bytes); err != nil {
 		return fmt.Errorf("measure the databases: %w", err)
 	}
 	d.disk("PostgreSQL", d.dir, bytes, secondCopy)

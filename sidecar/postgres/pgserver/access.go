@@ -259,7 +259,7 @@ func (db *Server) MakeRoom(ctx context.Context) (ended int, err error) {
 			return err
 		}
 		return conn.QueryRow(ctx, `SELECT count(*) FILTER (WHERE pg_terminate_backend(pid)) FROM (
-			SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend' AND state = 'idle' AND NOT starts_with(application_name, $1)
+			SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend' AND state = 'idle' AND split_part(application_name, ' ', 1) <> $1
 			ORDER BY state_change LIMIT (SELECT greatest($2 + count(*) - current_setting('max_connections')::int, 0) FROM pg_stat_activity WHERE backend_type = 'client backend')) idle`,
 			db.app, roomNeeded+roomNeededFurther*len(others)).Scan(&ended)
 	})

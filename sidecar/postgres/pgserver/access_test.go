@@ -286,7 +286,7 @@ func TestMakeRoom(t *testing.T) {
 	server := postgrestest.Start(t, map[string]string{"max_connections": "40"})
 	admin := postgrestest.Connect(t, server, "postgres")
 	postgrestest.Exec(t, admin, "CREATE ROLE client LOGIN", "CREATE DATABASE shop",
-		"SELECT pg_replication_origin_create('quorate_1_d0000000000000001_' || oid) FROM pg_database WHERE datname = 'shop'")
+		"SELECT pg_replication_origin_create('quorate_0000000000000001_d0000000000000001_' || oid) FROM pg_database WHERE datname = 'shop'")
 	ctx := t.Context()
 	dsn := strings.Replace(server.DSN("postgres"), "postgres@", "client@", 1)
 	var clients []*pgx.Conn

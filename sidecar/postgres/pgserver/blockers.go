@@ -35,7 +35,7 @@ var blockers = `WITH session AS MATERIALIZED (SELECT pid, application_name, back
 	blocking AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid, waited FROM queued JOIN session USING (pid)
 		WHERE backend_type = 'walsender' AND application_name IN ($1, $1 || ' ` + purpose.Stream.String() + `') OR starts_with(application_name, $1 || ' ` + purpose.Vetting.String() + `')),
 	clients AS MATERIALIZED (SELECT pid, application_name, max(waited) AS waited FROM blocking JOIN session USING (pid)
-		WHERE NOT starts_with(application_name, $1) GROUP BY pid, application_name ORDER BY pid)
+		WHERE split_part(application_name, ' ', 1) <> $1 GROUP BY pid, application_name ORDER BY pid)
 	SELECT pid, application_name, waited, CASE WHEN pid NOT IN (SELECT pid FROM queued) THEN false
 		WHEN cardinality(pg_blocking_pids(pid)) > 0 THEN pg_cancel_backend(pid) ELSE false END FROM clients`
 

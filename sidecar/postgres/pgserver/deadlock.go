@@ -42,7 +42,7 @@ var deadlocked = `WITH session AS MATERIALIZED (SELECT pid, ` + pgsession.Name +
 		THEN ARRAY(SELECT pid FROM stream WHERE wait_event_type = 'Lock'
 			UNION SELECT pid FROM session WHERE wait_event_type = 'Lock' AND starts_with(application_name, $1 || ' ` + purpose.Vetting.String() + `'))
 		ELSE ARRAY(SELECT pid FROM pg_lock_status() WHERE NOT granted AND locktype = 'relation' AND relation < 16384) END) pid),
-	hindering AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid FROM session WHERE wait_event_type = 'Lock' AND starts_with(application_name, $1)),
+	hindering AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid FROM session WHERE wait_event_type = 'Lock' AND split_part(application_name, ' ', 1) = $1),
 	waiting AS MATERIALIZED (SELECT pid, name, upkeep
 		FROM (SELECT pid, name, query ~* '^\s*(VACUUM|REINDEX\s*(\([^)]*\)\s*)?(SCHEMA|DATABASE|SYSTEM))\M' AS upkeep FROM session
 			WHERE wait_event = 'SyncRep' AND pid IN (SELECT pid FROM blocking UNION SELECT pid FROM hindering)) w

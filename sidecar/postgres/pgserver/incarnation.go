@@ -14,6 +14,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
+	"quorate/replication/ownname"
 )
 
 // State is what the database records about itself.
@@ -49,7 +50,7 @@ func (db *Server) ReadState(ctx context.Context, conn *pgx.Conn) (State, error) 
 // neither has the replication slot.
 func Restored(ctx context.Context, conn *pgx.Conn) (bool, error) {
 	var slot bool
-	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name LIKE 'quorate\_%')`).Scan(&slot)
+	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name ~ '`+ownname.LastingSlot+`')`).Scan(&slot)
 	return err == nil && !slot, err
 }
 

@@ -176,7 +176,7 @@ func (db *Server) readWaits(ctx context.Context, conn *pgx.Conn) error {
 	}
 	rows, err := conn.Query(ctx, `SELECT pid::int8, application_name, lower(coalesce(wait_event_type, '')), lower(coalesce(wait_event, '')),
 			(SELECT EXISTS (SELECT FROM pg_lock_status() WHERE NOT granted AND locktype = 'relation' AND database = 0))
-		FROM pg_stat_get_activity(NULL) WHERE starts_with(application_name, $1)`, db.app)
+		FROM pg_stat_get_activity(NULL) WHERE split_part(application_name, ' ', 1) = $1`, db.app)
 	if err != nil {
 		return err
 	}

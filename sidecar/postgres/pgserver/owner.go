@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/catalog"
+	"quorate/replication/ownname"
 )
 
 // OwnSlots returns the replication slots that sidecars have in the replicated database, and
@@ -16,7 +17,7 @@ import (
 func (db *Server) OwnSlots(ctx context.Context) (slots []string, open bool, err error) {
 	err = db.atDoor(ctx, func(tx pgx.Tx, d doorway) error {
 		open = d.open && !d.ajar
-		return tx.QueryRow(ctx, `SELECT ARRAY(SELECT slot_name::text FROM pg_replication_slots WHERE database = $1 AND slot_name LIKE 'quorate\_%')`, db.base.Database).Scan(&slots)
+		return tx.QueryRow(ctx, `SELECT ARRAY(SELECT slot_name::text FROM pg_replication_slots WHERE database = $1 AND slot_name ~ '`+ownname.LastingSlot+`')`, db.base.Database).Scan(&slots)
 	})
 	if errors.Is(err, pgx.ErrNoRows) { // there is no such database
 		return nil, false, nil

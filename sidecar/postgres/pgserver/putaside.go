@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/catalog"
+	"quorate/replication/ownname"
 	"quorate/replication/pgsession"
 	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/snapshot"
@@ -73,8 +74,8 @@ func (db *Server) DropUnrecorded(ctx context.Context, conn *pgx.Conn, instance s
 		slots = append(slots, d.Slot(instance))
 	}
 	var loading map[string]string
-	err = conn.QueryRow(ctx, `SELECT (SELECT jsonb_object_agg(datname, $4::text || oid) FROM pg_database WHERE starts_with(datname, $3)),
-			EXISTS (SELECT FROM pg_database WHERE starts_with(datname, $4) OR starts_with(datname, $5)), (SELECT count(pg_drop_replication_slot(slot_name))
+	err = conn.QueryRow(ctx, `SELECT (SELECT jsonb_object_agg(datname, $4::text || oid) FROM pg_database WHERE starts_with(datname, $3) AND datname ~ '`+ownname.LoadingDatabase+`'),
+			EXISTS (SELECT FROM pg_database WHERE datname IN ($4::text || oid, $5::text || oid)), (SELECT count(pg_drop_replication_slot(slot_name))
 				FROM pg_get_replication_slots() WHERE starts_with(slot_name, $1::text || '_d') AND slot_name <> ALL ($2::text[]) AND NOT active)`,
 		instance, slots, catalog.NewPrefix, catalog.OldPrefix, catalog.RejectedPrefix).Scan(&loading, &untidy, nil)
 	if err != nil {
@@ -100,9 +101,9 @@ func (db *Server) DropPutAside(ctx context.Context) error {
 		return err
 	}
 	var old, strays []string
-	err = conn.QueryRow(ctx, `SELECT ARRAY(SELECT datname::text FROM pg_database WHERE datname ~ ('^' || $1::text || '[0-9]+$')),
-			ARRAY(SELECT datname::text FROM pg_database WHERE starts_with(datname, $2)),
-			(SELECT count(pg_replication_origin_drop(roname)) FROM pg_replication_origin WHERE starts_with(roname, $1))`,
+	err = conn.QueryRow(ctx, `SELECT ARRAY(SELECT datname::text FROM pg_database WHERE datname = $1::text || oid),
+			ARRAY(SELECT datname::text FROM pg_database WHERE datname = $2::text || oid),
+			(SELECT count(pg_replication_origin_drop(roname)) FROM pg_replication_origin WHERE starts_with(roname, $1) AND roname ~ '`+ownname.Origin+`')`,
 		catalog.OldPrefix, catalog.StrayPrefix).Scan(&old, &strays, nil)
 	if err != nil {
 		return fmt.Errorf("list the databases that were put aside: %w", err)

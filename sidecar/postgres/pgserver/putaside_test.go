@@ -14,18 +14,23 @@ func TestDropPutAside(t *testing.T) {
 	server := postgrestest.Start(t, nil)
 	admin := postgrestest.Connect(t, server, "postgres")
 	postgrestest.Exec(t, admin, "CREATE DATABASE quorate_old_1", "UPDATE pg_database SET datconnlimit = -2 WHERE datname = 'quorate_old_1'",
-		"CREATE DATABASE quorate_old_2 IS_TEMPLATE true", "CREATE DATABASE quorate_stray_3")
+		"CREATE DATABASE quorate_old_2 IS_TEMPLATE true", "UPDATE pg_database SET datname = 'quorate_old_' || oid WHERE datname LIKE 'quorate%'",
+		"CREATE DATABASE quorate_stray_3", "CREATE DATABASE quorate_old_2024", "CREATE DATABASE quorate_new_shop")
 	db, err := New(Config{Postgres: config.Postgres{DSN: server.DSN("postgres"), ApplicationName: "quorate"}, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer db.Close()
+	if _, err := db.DropUnrecorded(t.Context(), admin, InstanceName(1), nil); err != nil {
+		t.Fatal(err)
+	}
 	if err := db.DropPutAside(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+	const want = "quorate_new_shop quorate_old_2024 quorate_stray_3"
 	var left string
-	if err := admin.QueryRow(t.Context(), "SELECT string_agg(datname, ' ') FROM pg_database WHERE datname LIKE 'quorate%'").Scan(&left); err != nil || left != "quorate_stray_3" {
-		t.Errorf("the databases %q are left, want only the stray: %v", left, err)
+	if err := admin.QueryRow(t.Context(), "SELECT string_agg(datname, ' ' ORDER BY datname) FROM pg_database WHERE datname LIKE 'quorate%'").Scan(&left); err != nil || left != want {
+		t.Errorf("the databases %q are left, want those of users and the stray: %v", left, err)
 	}
 }
 

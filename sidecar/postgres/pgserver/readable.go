@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/ownname"
 	"quorate/sidecar/postgres/pgserver/purpose"
 )
 
@@ -22,7 +23,7 @@ func (db *Server) Unreadable(ctx context.Context) (why string, err error) {
 			return err
 		}
 		// A database has the slot from when it is set up until it is replaced.
-		return conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE database = $1 AND slot_name LIKE 'quorate\_%')`, db.base.Database).Scan(&used)
+		return conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE database = $1 AND slot_name ~ '`+ownname.LastingSlot+`')`, db.base.Database).Scan(&used)
 	})
 	switch {
 	case errors.Is(err, pgx.ErrNoRows): // the server says that there is no such database

@@ -25,11 +25,14 @@ func TestUnreadable(t *testing.T) {
 		{"in service without a table", func() error {
 			_, err := inside.Exec(ctx, "DROP TABLE t")
 			if err == nil {
-				_, err = inside.Exec(ctx, "SELECT pg_create_logical_replication_slot('quorate_1', 'pgoutput')")
+				_, err = inside.Exec(ctx, "SELECT pg_create_logical_replication_slot('quorate_0000000000000001', 'pgoutput')")
 			}
 			return err
 		}, ""},
-		{"without its slot", func() error { _, err := admin.Exec(ctx, "SELECT pg_drop_replication_slot('quorate_1')"); return err }, "being seeded"},
+		{"without its slot", func() error {
+			_, err := admin.Exec(ctx, "SELECT pg_drop_replication_slot('quorate_0000000000000001')")
+			return err
+		}, "being seeded"},
 	} {
 		if err := step.do(); err != nil {
 			t.Fatalf("%s: %v", step.name, err)

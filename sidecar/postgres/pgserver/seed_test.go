@@ -87,7 +87,7 @@ func TestSwapNamesLostSlots(t *testing.T) {
 	var log bytes.Buffer
 	db.log = slog.New(slog.NewTextHandler(&log, nil))
 	publisher := postgrestest.Connect(t, servers.Server(t), "subscribed")
-	postgrestest.Exec(t, publisher, "SELECT pg_create_logical_replication_slot('debezium', 'pgoutput')", "SELECT pg_create_logical_replication_slot('quorate_1', 'pgoutput')")
+	postgrestest.Exec(t, publisher, "SELECT pg_create_logical_replication_slot('debezium', 'pgoutput')", "SELECT pg_create_logical_replication_slot('quorate_0000000000000001', 'pgoutput')")
 	postgrestest.Exec(t, admin, "CREATE DATABASE subscribed_quorate_seed")
 	if err := db.Swap(t.Context()); err != nil {
 		t.Fatal(err)

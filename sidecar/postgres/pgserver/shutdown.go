@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/ownname"
 	"quorate/replication/pgsession"
 	"quorate/tick"
 )
@@ -18,8 +19,8 @@ func (db *Server) EndAllClients(ctx context.Context) error {
 		done := pgsession.Interrupt(ctx)
 		defer func() { done(sessions) }()
 		return conn.QueryRow(ctx, `WITH t AS MATERIALIZED (SELECT pid, backend_start FROM pg_stat_activity
-				WHERE backend_type = 'client backend' AND NOT (starts_with(application_name, $1) AND usename = session_user))
-			SELECT ARRAY(SELECT `+pgsession.Name+` FROM t WHERE pg_terminate_backend(t.pid))`, db.app).Scan(&sessions)
+				WHERE backend_type = 'client backend' AND NOT (`+ownname.Session+` AND usename = session_user))
+			SELECT ARRAY(SELECT `+pgsession.Name+` FROM t WHERE pg_terminate_backend(t.pid))`).Scan(&sessions)
 	})
 	for left := len(sessions) > 0; left && err == nil; {
 		err = db.withMaintenance(ctx, func(conn *pgx.Conn) error {

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"quorate/replication/durable"
+	"quorate/replication/ownname"
 	"quorate/sidecar/postgres/pgserver/purpose"
 )
 
@@ -102,7 +103,7 @@ func (s *Storage) writeInTablespaces(ctx context.Context) error {
 		return nil
 	}
 	rows, _ := s.conn.Query(ctx, `SELECT DISTINCT t.oid, t.spcname FROM pg_tablespace t, pg_database d
-		WHERE t.oid >= 16384 AND (d.datname = $1 OR d.oid IN (SELECT datoid FROM pg_replication_slots WHERE slot_name ~ '^quorate_[0-9a-f]+_d'))
+		WHERE t.oid >= 16384 AND (d.datname = $1 OR d.oid IN (SELECT datoid FROM pg_replication_slots WHERE slot_name ~ '`+ownname.FurtherSlot+`'))
 		  AND d.oid IN (SELECT pg_tablespace_databases(t.oid))`, s.server.DatabaseName())
 	used, err := pgx.CollectRows(rows, pgx.RowToStructByPos[struct {
 		OID  uint32

@@ -11,6 +11,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/replication/ownname"
 	"quorate/replication/pgsession"
 	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/snapshot"
@@ -76,7 +77,7 @@ func (db *Server) Tidy(ctx context.Context, present paxosgroup.Incarnation) erro
 // The present incarnation keeps its origins without a slot too, because an adoption goes on from there.
 func dropOrigins(ctx context.Context, conn *pgx.Conn, present paxosgroup.Incarnation) error {
 	_, err := conn.Exec(ctx, `SELECT pg_replication_origin_drop(roname) FROM pg_replication_origin
-		WHERE roname LIKE 'quorate\_%' AND NOT starts_with(roname, $1) AND substring(roname FROM '^quorate_[^_]*') NOT IN (SELECT slot_name FROM pg_replication_slots)
+		WHERE roname ~ '`+ownname.Origin+`' AND NOT starts_with(roname, $1) AND substring(roname FROM '^quorate_[^_]*') NOT IN (SELECT slot_name FROM pg_replication_slots)
 		  AND NOT EXISTS (SELECT FROM pg_database d WHERE roname ~ ('^quorate_[0-9a-f]+_d[0-9a-f]{16}_' || d.oid || '$') AND NOT starts_with(d.datname, 'quorate_'))`, InstanceName(present))
 	if err != nil {
 		return fmt.Errorf("drop replication origins: %w", err)
@@ -118,7 +119,7 @@ func (db *Server) DropOwnSlots(ctx context.Context) error {
 // that stream from them, which belong to an earlier process of this sidecar.
 func dropSlots(ctx context.Context, conn *pgx.Conn, name string) error {
 	for {
-		rows, err := conn.Query(ctx, "SELECT slot_name, active_pid FROM pg_replication_slots WHERE database = $1 AND slot_name LIKE 'quorate%'", name)
+		rows, err := conn.Query(ctx, "SELECT slot_name, active_pid FROM pg_replication_slots WHERE database = $1 AND slot_name ~ $2", name, ownname.Slot)
 		if err != nil {
 			return err
 		}

@@ -123,7 +123,7 @@ func dropFurtherSlots(ctx context.Context, conn *pgx.Conn) error {
 // dropFurtherLeftovers drops the further databases that a seeding has loaded in vain, and those that were
 // replaced or dropped.
 func dropFurtherLeftovers(ctx context.Context, conn *pgx.Conn) error {
-	rows, _ := conn.Query(ctx, `SELECT datname::text FROM pg_database WHERE datname ~ ('^(' || $1 || '[0-9a-f]{16}|' || $2 || '[0-9]+)$') ORDER BY 1`,
+	rows, _ := conn.Query(ctx, `SELECT datname::text FROM pg_database WHERE datname ~ ('^' || $1 || '[0-9a-f]{16}$') OR datname = $2::text || oid ORDER BY 1`,
 		catalog.SeedPrefix, catalog.OldPrefix)
 	left, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil {

@@ -42,7 +42,9 @@ func TestSwapFurther(t *testing.T) {
 		return conn, oid
 	}
 	incarnation := func(instance, name string, further ...string) {
-		first, _ := create(name, instance, instance)
+		comment := instance
+		instance += "000000000000000"
+		first, _ := create(name, comment, instance)
 		postgrestest.Exec(t, first, "CREATE SCHEMA quorate; CREATE TABLE quorate.database (id text, oid oid, name name, released bool DEFAULT false)")
 		must(SetOrigin(ctx, first, instance, 1))
 		for i, later := range further {
@@ -50,7 +52,7 @@ func TestSwapFurther(t *testing.T) {
 			if name == db.seedName() {
 				now = db.FurtherSeed(d.ID).DatabaseName()
 			}
-			_, d.OID = create(now, instance+"/"+later, d.Slot(instance))
+			_, d.OID = create(now, comment+"/"+later, d.Slot(instance))
 			must(catalog.RecordDatabase(ctx, first, instance, d))
 		}
 	}
@@ -66,7 +68,7 @@ func TestSwapFurther(t *testing.T) {
 		FROM pg_database WHERE oid >= 16384`
 
 	incarnation("quorate_a", "app", "one", "two", "dropped")
-	create("taken", "local", "quorate_a_d0000000000000009")
+	create("taken", "local", "quorate_a000000000000000_d0000000000000009")
 	postgrestest.Exec(t, admin, "ALTER DATABASE dropped IS_TEMPLATE true")
 	incarnation("quorate_b", db.seedName(), "one")
 	if err := db.CheckSeed(ctx, []snapshot.FurtherDatabase{{Name: "one"}}); err == nil || !strings.Contains(err.Error(), "max_replication_slots to at least 9") {

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/replication/ownname"
 )
 
 // upgradeLook is how often WatchUpgrade looks for what holds an upgrade up.
@@ -125,8 +126,8 @@ func blockerOf(ctx context.Context, conn *pgx.Conn, pid uint32) (*UpgradeBlocker
 			UNION SELECT b, false FROM chain c, unnest(pg_blocking_pids(c.pid)) b)
 		SELECT pid, coalesce(datname, ''), coalesce(usename, ''), application_name, coalesce(state, ''), wait_event IS NOT DISTINCT FROM 'SyncRep' AS commits
 		FROM chain JOIN pg_stat_activity USING (pid)
-		WHERE (backend_type = 'client backend' OR wait_event = 'SyncRep') AND (starts_with(application_name, $2) AND usename = session_user) IS NOT TRUE
-		ORDER BY commits DESC, direct DESC, xact_start LIMIT 1`, int32(pid), catalog.ApplicationName).Scan(&b.pid, &b.database, &b.user, &b.application, &b.state, &b.commits)
+		WHERE (backend_type = 'client backend' OR wait_event = 'SyncRep') AND (`+ownname.Session+` AND usename = session_user) IS NOT TRUE
+		ORDER BY commits DESC, direct DESC, xact_start LIMIT 1`, int32(pid)).Scan(&b.pid, &b.database, &b.user, &b.application, &b.state, &b.commits)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil, nil
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/ownname"
 	"quorate/replication/pgsession"
 )
 
@@ -80,7 +81,7 @@ func findWriter(ctx context.Context, conn *pgx.Conn, longer time.Duration, xid u
 	err := conn.QueryRow(ctx, `SELECT pid, backend_xid::text::bigint, coalesce(usename, ''), application_name, coalesce(state, ''),
 			extract(epoch FROM clock_timestamp() - xact_start)::float8, extract(epoch FROM clock_timestamp() - query_start)::float8,
 			wait_event IS NOT DISTINCT FROM 'SyncRep'
-		FROM pg_stat_activity WHERE backend_xid IS NOT NULL AND backend_type = 'client backend' AND application_name NOT LIKE 'quorate%'
+		FROM pg_stat_activity WHERE backend_xid IS NOT NULL AND backend_type = 'client backend' AND (`+ownname.Session+` AND usename = session_user) IS NOT TRUE
 			AND xact_start < clock_timestamp() - $1::float8 * interval '1 second' AND $2::bigint IN (0, backend_xid::text::bigint)
 		ORDER BY age(backend_xid) DESC LIMIT 1`, longer.Seconds(), int64(xid)).Scan(&k.PID, &k.Xid, &k.User, &k.Application, &k.State, &open, &query, &committed)
 	if errors.Is(err, pgx.ErrNoRows) || err == nil && committed {

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/replication/ownname"
 	"quorate/replication/pgsession"
 	"quorate/sidecar/postgres/pgserver"
 )
@@ -104,7 +105,7 @@ func (s *server) has(ctx context.Context, database string) (exists bool, err err
 // regions. It would also take the restored database for a new one, and every commit would wait until that is in the log.
 func (s *server) refuseRegion(ctx context.Context) error {
 	var region bool
-	err := s.conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name LIKE 'quorate\_%')
+	err := s.conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name ~ '`+ownname.LastingSlot+`')
 		OR starts_with(btrim(current_setting('synchronous_standby_names'), '"'), $1)`, catalog.ApplicationName).Scan(&region)
 	if err == nil && region {
 		err = errors.New("this server belongs to a region of a cluster: restore into another one, and load the result into the cluster with pg_dump. If the cluster is given up, stop the sidecar and run quorate uninstall first")
