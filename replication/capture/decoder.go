@@ -319,7 +319,7 @@ func (d *decoder) onLogicalMessage(ctx context.Context, m []byte) error {
 	if !bytes.HasPrefix(lm.Prefix, []byte(entry.ReservedPrefix)) {
 		return d.onApplicationMessage(ctx, m)
 	}
-	if string(lm.Prefix) != entry.SignedTagPrefix && string(lm.Prefix) != entry.DDLPrefix && !bytes.HasPrefix(lm.Prefix, []byte(entry.CommandPrefix)) {
+	if string(lm.Prefix) != entry.SignedTagPrefix && string(lm.Prefix) != entry.GeneratedPrefix && string(lm.Prefix) != entry.DDLPrefix && !bytes.HasPrefix(lm.Prefix, []byte(entry.CommandPrefix)) {
 		return nil // our own bookkeeping changes no database
 	}
 	if d.authentic != nil && !d.authentic(d.tx.begin.Xid, lm.Content) {
@@ -338,7 +338,11 @@ func (d *decoder) onLogicalMessage(ctx context.Context, m []byte) error {
 		d.tx.settings = true // they go where the rows after them go
 		return d.builder.Add(m)
 	}
-	d.isIn(schemaOf(string(lm.Prefix), lm.Content))
+	if string(lm.Prefix) != entry.GeneratedPrefix {
+		d.isIn(schemaOf(string(lm.Prefix), lm.Content))
+	} else if d.tx.disposition == 0 {
+		return nil // it goes where its row has gone, and there was none
+	}
 	return d.keep(ctx, m)
 }
 

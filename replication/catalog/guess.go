@@ -35,7 +35,7 @@ func ReplayGuess(ctx context.Context, db Executor, content []byte) (*Guess, erro
 }
 
 // fieldsOfPlainCommand are those of a DDL message that asks for nothing but running its command.
-var fieldsOfPlainCommand = []string{"mac", "version", "role", "superuser", "tag", "statement", "settings", "objects"}
+var fieldsOfPlainCommand = []string{"mac", "version", "role", "superuser", "tag", "statement", "settings", "objects", "computed"}
 
 // Fulfils reports whether the guess has done exactly what replaying a DDL message would do.
 func (g *Guess) Fulfils(ctx context.Context, db Executor, content []byte) (bool, error) {

@@ -52,13 +52,18 @@ var objectFiles = []string{
 	"reach",
 	"old_snapshot",
 	"contents",
-	"times",
+	"subcommands",
+	"rewrites",
+	"bounds",
+	"clock",
+	"hashed_enums",
 	"sequences",
 	"custom_settings",
 	"column_types",
 	"extensions",
 	"key",
 	"ddl",
+	"generated",
 	"type_numbers",
 	"validation",
 	"ddl_end",
@@ -198,7 +203,7 @@ func Install(ctx context.Context, conn *pgx.Conn, o Options) error {
 		if _, err := tx.Exec(ctx, "SELECT quorate.make_fence(), quorate.protect_all(), quorate.wrap_builtins()"); err != nil {
 			return fmt.Errorf("fence the tables: %w", err)
 		}
-		if _, err := tx.Exec(ctx, "SELECT quorate.attend_all(), quorate.identify_all()"); err != nil {
+		if _, err := tx.Exec(ctx, "SELECT quorate.attend_all(), quorate.identify_all(), quorate.fit_all_reports(), quorate.mark_all_hashed()"); err != nil {
 			return fmt.Errorf("complete the fences: %w", err)
 		}
 		if _, err := tx.Exec(ctx, "SELECT quorate.mark_unlogged(relation) FROM quorate.mismarked"); err != nil {

@@ -27,6 +27,7 @@ type State struct {
 	DurabilityRegions int           `json:"durability_regions"` // number of regions that can be lost for good without losing an acknowledged commit
 	Phase1Quorum      int           `json:"phase1_quorum"`
 	Phase2Quorum      int           `json:"phase2_quorum"`
+	LogRoom           int64         `json:"log_room,omitempty"` // how many bytes of the log one transaction may take; 0: not known
 	Regions           []RegionState `json:"regions"`
 }
 

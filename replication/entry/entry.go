@@ -183,6 +183,10 @@ const LargeObjectPrefix = CommandPrefix + "large_object"
 // ANALYZE; see package statistics.
 const AnalyzePrefix = CommandPrefix + "analyze"
 
+// GeneratedPrefix is the prefix of the message with the generated columns of one row, which the rows of PostgreSQL 15
+// to 17 lack. It is signed like a command, but belongs to the rows, and gives its transaction no batch of its own.
+const GeneratedPrefix = ReservedPrefix + "generated"
+
 // BuildsPrefix is the prefix of the message that lists the leader's long index builds; see package ahead.
 const BuildsPrefix = CommandPrefix + "builds"
 

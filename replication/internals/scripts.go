@@ -41,7 +41,7 @@ var scriptProbes = []probe{
 	script("idle_indexes", TableChanges),
 	script("retired_indexes", TableChanges),
 	script("marked_constraints", TableChanges),
-	script("varying_defaults", TableChanges),
+	script("stored_values", TableChanges),
 	script("changed_tables", TableChanges),
 	script("old_snapshots", TableChanges),
 	script("type_numbers", Types),

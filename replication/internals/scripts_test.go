@@ -84,7 +84,7 @@ var breakages = []breakage{
 	{probe: "idle_indexes", says: "is enforced", sabotage: ignored("UPDATE", "pg_index", "true")},
 	{probe: "retired_indexes", says: "is enforced", from: ", indislive = false", to: ""},
 	{probe: "marked_constraints", says: "is validated again", from: "convalidated = true", to: "convalidated = false"},
-	{probe: "varying_defaults", says: "random() looks like a constant", sabotage: "ALTER FUNCTION random() IMMUTABLE"},
+	{probe: "stored_values", says: "does not name its functions", sabotage: "ALTER FUNCTION int4pl RENAME TO plus"},
 	{probe: "changed_tables", says: "bit 4", sabotage: replaced("pg_event_trigger_table_rewrite_reason", "", "RETURNS integer RETURN 2 * former_pg_event_trigger_table_rewrite_reason()")},
 	{probe: "changed_tables", says: "are not counted", sabotage: replaced("pg_stat_get_xact_tuples_inserted", "oid", "RETURNS bigint RETURN 0")},
 	{probe: "type_numbers", says: "catalog pg_enum keeps", from: "WHERE enumtypid = was", to: "WHERE false"},
@@ -215,7 +215,7 @@ func TestScriptsRepeatTheProduct(t *testing.T) {
 		{"permission_errors", "replay", `'\^permission denied[^']*'`},
 		{"permission_errors", "replay", `'\^query would be[^']*'`},
 		{"statement_context", "statement", `'\^SQL function [^']*'`},
-		{"varying_defaults", "contents", `'\\\{\(SQLVALUEFUNCTION[^']*'`},
+		{"stored_values", "generated", `':\(\?:op\)[^']*'`},
 	} {
 		product, err := os.ReadFile("../catalog/objects/" + c.file + ".sql")
 		if err != nil {

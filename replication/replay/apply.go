@@ -204,7 +204,8 @@ func (s *Session) attempt(ctx context.Context, batch []Transaction, force bool) 
 
 func (s *Session) try(ctx context.Context, batch []Transaction, force bool) (bool, error) {
 	// While this region led, its clients may have changed the tables.
-	if s.plans.full() || !force && !s.follows.Load() && len(s.plans.targets) > 0 {
+	if s.plans.full() || s.fallbacks.plansOutdated || !force && !s.follows.Load() && len(s.plans.targets) > 0 {
+		s.fallbacks.plansOutdated = false
 		if err := s.forgetPlans(ctx); err != nil {
 			return false, err
 		}
@@ -214,11 +215,9 @@ func (s *Session) try(ctx context.Context, batch []Transaction, force bool) (boo
 	a.unpublishing.wanted = s.cfg.Publication != "" && isLarge(batch) && s.cfg.MayUnpublish()
 	a.prefetching.allowed = true
 	defer a.settlePrefetch() // after an error
-	changes, _ := sizeOf(batch)
-	a.merging.wanted = changes >= mergeChangesMin
 	for _, t := range s.plans.targets {
 		t.run.reset() // nothing of an earlier batch may be left
-		t.judged = false
+		t.judged, t.changed = false, false
 	}
 	if err := a.pl.query("BEGIN", nil, expectation{anyRows: true}); err != nil {
 		return false, err
@@ -343,7 +342,7 @@ type applier struct {
 	lifts    lifts
 	touched  *touched // of a Repair; nil in ordinary replay
 
-	merging       merging
+	ordering      ordering
 	prefetching   prefetching
 	unpublishing  unpublishing
 	admit         func(*entry.Change) error // of a Running, which asks about all but rows; otherwise nil
@@ -355,13 +354,14 @@ type applier struct {
 	changes int           // changes in the current body
 	begun   *entry.Reader // reader as it was before the current body
 	awaited awaited
+	waiting waitingRows
 	misfits misfits
 	bare    *bare // the relation being filled
 }
 
 func (a *applier) transaction(t *Transaction) error {
 	a.slot = t.Slot
-	a.tx, a.bodies, a.begun, a.awaited = t, 0, nil, awaited{}
+	a.tx, a.bodies, a.begun, a.awaited, a.waiting = t, 0, nil, awaited{}, waitingRows{}
 	r := a.s.reader
 	r.Reset()
 	if t.Payload.Type.IsRecord() || t.Payload.Type.IsRunning() {
@@ -390,6 +390,9 @@ func (a *applier) transaction(t *Transaction) error {
 		return a.at(fmt.Errorf("payload of unknown type %d", t.Payload.Type))
 	}
 	if err := r.Finish(); err != nil {
+		return a.at(err)
+	}
+	if err := a.release(); err != nil {
 		return a.at(err)
 	}
 	if err := a.unmet(); err != nil {
@@ -462,16 +465,10 @@ func (a *applier) body(body []byte) error {
 				continue
 			}
 		}
-		if err := a.change(&c); err != nil {
+		if err := a.accept(&c); err != nil {
 			return err
 		}
 	}
-}
-
-// singly reports whether each row of a table is applied by itself. Without a key that can
-// take long, so only the table at fault is. A large row always is.
-func (a *applier) singly(p *plan) bool {
-	return a.large || a.rowByRow && (!p.whole || a.s.fallbacks.suspects[p.target.shown])
 }
 
 // run returns the run for op of p's table. It first sends the current run if op does
@@ -573,7 +570,7 @@ func (a *applier) sendExpecting(r *run, rows int) error {
 	case entry.Delete:
 		want.want, one, many = "to delete", p.deleteStatement, p.deleteManyStatement
 	}
-	if r.op == entry.Insert && r.rows >= copyRowsMin && t.owner == 0 {
+	if r.op == entry.Insert && r.rows >= copyRowsMin && t.owner == 0 && !p.compares() {
 		a.copied[0], a.copied[1] = a.copied[1], r.appendCopy(a.copied[0][:0])
 		return a.pl.copyIn(p.copyIn, a.copied[1], want)
 	}

@@ -37,6 +37,9 @@ func (a *applier) change(c *entry.Change) error {
 				return err
 			}
 		}
+		if err := a.keepOrder(p.target); err != nil {
+			return err
+		}
 		if a.s.fallbacks.compressed[p.target.shown] {
 			return a.rowWithEitherCompression(p, c)
 		}
@@ -108,7 +111,7 @@ func (a *applier) plan(rel *entry.Relation) (*plan, error) {
 			return nil, err
 		}
 		var err error
-		if p, err = cache.load(a.ctx, a.s.conn, rel); err != nil {
+		if p, err = cache.load(a.ctx, a.s.conn, rel, a.overridesOf(rel.Schema+"."+rel.Name)); err != nil {
 			return nil, err
 		}
 	}
@@ -120,12 +123,10 @@ func (a *applier) insert(p *plan, c *entry.Change) error {
 	if r := &p.target.run; r.op == entry.Update && r.plan == p && a.mixes(p) {
 		return a.mix(p, nil, a.keyOf(p, c.New))
 	}
-	if merges, err := a.merges(p, entry.Insert, true); err != nil {
-		return err
-	} else if merges {
+	if a.merges(p, entry.Insert, true) {
 		return a.merge(p, entry.Insert, c.New, c.New)
 	}
-	if !a.singly(p) && !p.target.casts && len(p.cols) > 0 {
+	if !a.singly(p, entry.Insert) && !p.target.casts && len(p.cols) > 0 {
 		r, err := a.run(p, entry.Insert)
 		if err != nil {
 			return err
@@ -190,15 +191,11 @@ func (a *applier) update(p *plan, c *entry.Change) error {
 		}
 		return a.mix(p, was, is)
 	}
-	if keySame && sent > 0 {
-		if merges, err := a.merges(p, entry.Update, restSent && p.free); err != nil {
-			return err
-		} else if merges {
-			return a.merge(p, entry.Update, old, c.New)
-		}
+	if keySame && sent > 0 && a.merges(p, entry.Update, restSent && p.free) {
+		return a.merge(p, entry.Update, old, c.New)
 	}
-	allRest := keySame && restSent && !p.whole
-	if allRest && p.free && len(p.rest) > 0 && !a.singly(p) && !p.target.casts {
+	allRest := keySame && restSent && !p.whole && !p.hasGeneratedKey()
+	if allRest && p.free && len(p.rest) > 0 && !a.singly(p, entry.Update) && !p.target.casts {
 		return a.updateInRun(p, c, old)
 	}
 	if err := a.sendRun(p.target); err != nil {
@@ -206,7 +203,7 @@ func (a *applier) update(p *plan, c *entry.Change) error {
 	}
 	a.identify(a.keyOf(p, old))
 	want := expectation{rows: 1, slot: a.slot, plan: p, want: "to update", key: a.shownKey(p, old)}
-	if allRest && len(a.nulls) == 0 && !p.restHasIdentityAlways() {
+	if allRest && len(a.nulls) == 0 {
 		for _, k := range p.rest {
 			a.params = append(a.params, parameterOf(&c.New[p.cols[k].source]))
 		}
@@ -219,8 +216,8 @@ func (a *applier) update(p *plan, c *entry.Change) error {
 			continue
 		}
 		// A value known to be unchanged is left alone; that is always known for the
-		// key.
-		if c.OldKind == 'O' && equal(n, &c.Old[p.cols[k].source]) || keySame && !p.whole && isKey(p, k) {
+		// key. The server may compute another generated value all the same.
+		if !p.cols[k].generated && (c.OldKind == 'O' && equal(n, &c.Old[p.cols[k].source]) || keySame && !p.whole && isKey(p, k)) {
 			continue
 		}
 		a.set = append(a.set, k)
@@ -299,12 +296,10 @@ func (a *applier) remove(p *plan, c *entry.Change) error {
 	if a.mixes(p) {
 		return a.mix(p, a.keyOf(p, c.Old), nil)
 	}
-	if merges, err := a.merges(p, entry.Delete, true); err != nil {
-		return err
-	} else if merges {
+	if a.merges(p, entry.Delete, true) {
 		return a.merge(p, entry.Delete, c.Old, nil)
 	}
-	if !a.singly(p) && !p.target.casts && len(p.key) > 0 {
+	if !a.singly(p, entry.Delete) && !p.target.casts && len(p.key) > 0 {
 		r, err := a.run(p, entry.Delete)
 		if err != nil {
 			return err

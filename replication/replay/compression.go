@@ -30,6 +30,9 @@ func (a *applier) rowWithEitherCompression(p *plan, c *entry.Change) error {
 	if err := a.sendRuns(); err != nil {
 		return err
 	}
+	if err := a.pl.makeOrdinary(p); err != nil { // which the rollback must not undo
+		return err
+	}
 	if err := a.pl.query("SAVEPOINT compression", nil, expectation{anyRows: true}); err != nil {
 		return err
 	}

@@ -86,7 +86,7 @@ func (pl *pipeline) confine(st *statement, params [][]byte, want expectation) er
 		rows = strconv.AppendInt(nil, want.rows, 10)
 	}
 	return pl.send(t.confining(), [][]byte{
-		strconv.AppendUint(nil, uint64(t.owner), 10), []byte(pl.plans.searchPath()), withValues(st.sql, params), rows,
+		strconv.AppendUint(nil, uint64(t.owner), 10), []byte(t.searchPath()), withValues(st.sql, params), rows,
 	}, want)
 }
 

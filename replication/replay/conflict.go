@@ -23,6 +23,8 @@ type ConflictError struct {
 	Err   error  // PostgreSQL's error, if it refused
 	// Misfit: the row has other columns or types than its table, so the log may not have what the leader has stored.
 	Misfit bool
+
+	plan *plan // of the statement that has failed; nil if it had none
 }
 
 // Error leaves the key out: errors are logged, and a key is part of a row.

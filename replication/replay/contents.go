@@ -48,6 +48,9 @@ func (a *applier) contents(c *entry.Change) error {
 		return err
 	}
 	if h.First {
+		if err := a.putBack(); err != nil {
+			return err
+		}
 		bare, err := a.strip(h.Schema, h.Name, h.Online)
 		if err != nil {
 			return err
@@ -56,6 +59,9 @@ func (a *applier) contents(c *entry.Change) error {
 			return err
 		}
 		if err := bare.empty(a); err != nil {
+			return err
+		}
+		if err := bare.takeGenerated(a, h.Columns); err != nil {
 			return err
 		}
 		a.bare = bare
@@ -83,9 +89,9 @@ type bare struct {
 	oid          uint32
 	online       bool
 	kind         string
-	owner        uint32   // see target.owner
+	target       *target  // with its owner and its path
 	was          string   // the flags as JSON
-	paths        []string // statements that undo quorate.give_paths
+	undo         []string // statements that undo quorate.give_paths and takeGenerated
 }
 
 func (b *bare) quoted() string { return pgx.Identifier{b.schema, b.name}.Sanitize() }
@@ -104,7 +110,7 @@ func (a *applier) strip(schema, name string, online bool) (*bare, error) {
 	if err != nil {
 		return nil, fmt.Errorf("look for %s: %w", b.quoted(), err)
 	}
-	if err := a.s.conn.QueryRow(a.ctx, "SELECT quorate.give_paths($1::oid)", b.oid).Scan(&b.paths); err != nil {
+	if err := a.s.conn.QueryRow(a.ctx, "SELECT quorate.give_paths($1::oid)", b.oid).Scan(&b.undo); err != nil {
 		return nil, fmt.Errorf("prepare the functions of %s: %w", b.quoted(), err)
 	}
 	if err := b.lock(a); err != nil {
@@ -128,7 +134,10 @@ func (a *applier) strip(schema, name string, online bool) (*bare, error) {
 	if err := t.loadOwner(a.ctx, a.s.conn); err != nil {
 		return nil, err
 	}
-	b.owner = t.owner
+	if err := t.loadPath(a.ctx, a.s.conn); err != nil {
+		return nil, err
+	}
+	b.target = t
 	return b, a.readLeniently(t)
 }
 
@@ -176,13 +185,25 @@ func (b *bare) empty(a *applier) error {
 	return nil
 }
 
+// takeGenerated makes those of some columns ordinary ones that are generated, so that they take the leader's values.
+func (b *bare) takeGenerated(a *applier, columns []string) error {
+	rows, _ := a.s.conn.Query(a.ctx, `UPDATE pg_attribute SET attgenerated = '' WHERE attrelid = $1 AND attgenerated = 's' AND attname::text = ANY ($2)
+		RETURNING format('UPDATE pg_attribute SET attgenerated = ''s'' WHERE attrelid = %s AND attnum = %s', attrelid, attnum)`, b.oid, columns)
+	undo, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil {
+		return fmt.Errorf("prepare the generated columns of %s: %w", b.quoted(), err)
+	}
+	b.undo = append(b.undo, undo...)
+	return nil
+}
+
 // load copies rows, in the text form of records, into the relation.
 func (b *bare) load(a *applier, columns []string, rows []byte) error {
 	if len(rows) == 0 {
 		return nil
 	}
 	form := copyRows
-	if b.owner != 0 && len(columns) > 0 {
+	if b.target.owner != 0 && len(columns) > 0 {
 		form = valueRows
 	}
 	data, err := form.ofRecords(nil, rows, len(columns))
@@ -198,11 +219,11 @@ func (b *bare) load(a *applier, columns []string, rows []byte) error {
 	case form == valueRows:
 		a.pl.confined = true
 		insert := "INSERT INTO " + b.quoted() + " (" + names + ") OVERRIDING SYSTEM VALUE VALUES " + strings.TrimSuffix(string(data), form.close) + ")"
-		_, err = a.s.conn.Exec(a.ctx, "SELECT quorate.run_with_loans($1, $2, $3, NULL)", b.owner, a.s.plans.searchPath(), insert)
+		_, err = a.s.conn.Exec(a.ctx, "SELECT quorate.run_with_loans($1, $2, $3, NULL)", b.target.owner, b.target.searchPath(), insert)
 	case len(list) > 0:
-		_, err = a.pl.copyFrom(bytes.NewReader(data), "COPY "+b.quoted()+" ("+names+") FROM STDIN")
+		_, err = a.pl.copyFrom(b.target, bytes.NewReader(data), "COPY "+b.quoted()+" ("+names+") FROM STDIN")
 	default:
-		_, err = a.pl.copyFrom(bytes.NewReader(data), "COPY "+b.quoted()+" FROM STDIN")
+		_, err = a.pl.copyFrom(b.target, bytes.NewReader(data), "COPY "+b.quoted()+" FROM STDIN")
 	}
 	if err != nil {
 		if isConflict(err) {
@@ -220,8 +241,8 @@ func (b *bare) dress(a *applier, filled bool) error {
 			relforcerowsecurity = w.relforcerowsecurity, relreplident = w.relreplident
 		FROM jsonb_populate_record(NULL::pg_class, $4::jsonb) w WHERE c.oid = $1`
 	_, err := a.s.conn.Exec(a.ctx, sql, b.oid, b.kind, filled, b.was)
-	if err == nil && len(b.paths) > 0 {
-		_, err = a.s.conn.PgConn().Exec(a.ctx, strings.Join(b.paths, "; ")).ReadAll()
+	if err == nil && len(b.undo) > 0 {
+		_, err = a.s.conn.PgConn().Exec(a.ctx, strings.Join(b.undo, "; ")).ReadAll()
 	}
 	if err != nil {
 		return fmt.Errorf("end the filling of %s: %w", b.quoted(), err)

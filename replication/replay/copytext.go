@@ -15,7 +15,10 @@ import (
 // COPY cannot run with the rights of the table's owner, so a table that needs these gets INSERTs.
 func (a *applier) load(p *plan, rows io.Reader) (int64, error) {
 	if p.target.owner == 0 {
-		tag, err := a.pl.copyFrom(rows, p.copyIn)
+		if err := a.pl.makeOrdinary(p); err != nil {
+			return 0, err
+		}
+		tag, err := a.pl.copyFrom(p.target, rows, p.copyIn)
 		return tag.RowsAffected(), err
 	}
 	var count int64

@@ -18,8 +18,10 @@
 //     reason the connection is used for replay only.
 //   - In order: the result equals that of applying the log row by row. Statements for
 //     many rows are used only where the order among those rows makes no difference: see
-//     run in run.go. Inserts, updates and deletes of one key are merged only while the
-//     database has no subscriber: see merge.go.
+//     run in run.go. While the database has a subscriber, each change is applied in its
+//     place: see order.go.
+//   - The leader's values: a generated column ends up with the value that the leader has
+//     reported, whatever this server would compute. See generated.go and reports.go.
 //   - Exact: a change that does not match exactly the row it names stops replay with a
 //     *ConflictError. Nothing is skipped or overwritten. Constraints are those of the region
 //     that wrote the row, and so are unique indexes that it may be dropping.

@@ -2,6 +2,7 @@ package replay
 
 import (
 	"encoding/json"
+	"slices"
 
 	"quorate/replication/entry"
 )
@@ -14,6 +15,8 @@ type effects struct {
 	Empties []tableName `json:"empties"`
 	// Missing are the values of a new column in rows that existed before it.
 	Missing []missingValue `json:"missing"`
+	// Unset are new columns in which these rows have NULL, although the command has evaluated a default.
+	Unset []missingValue `json:"unset"`
 	// Fills are relations whose rows precede the command, by their oid in the region
 	// that ran it.
 	Fills []uint32 `json:"fills"`
@@ -48,6 +51,10 @@ func (a *applier) ddl(c *entry.Change) error {
 			}
 		}
 	}
+	values := slices.Concat(e.Missing, e.Unset)
+	if err := a.noteNumbers(values); err != nil {
+		return err
+	}
 	var hollows []hollow
 	if a.s.fallbacks.hollows[a.slot] {
 		if err := a.settle(); err != nil {
@@ -58,13 +65,13 @@ func (a *applier) ddl(c *entry.Change) error {
 			return err
 		}
 	}
-	if err := a.command("schema change", a.s.cfg.DDL, c.Content); err != nil {
+	if err := a.withoutDomainChecks(&e, func() error { return a.command("schema change", a.s.cfg.DDL, c.Content) }); err != nil {
 		return err
 	}
 	if err := a.fillIn(hollows); err != nil {
 		return err
 	}
-	for _, m := range e.Missing {
+	for _, m := range values {
 		if err := a.setMissing(m); err != nil {
 			return err
 		}

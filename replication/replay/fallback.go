@@ -20,6 +20,7 @@ type fallback struct {
 // fallbacks are tried in this order. Each is turned on once for a table, slot or index, so the
 // attempts of a batch are bounded.
 var fallbacks = []fallback{
+	{matches: (*fallbackState).canTrustDomains, enable: (*fallbackState).enableTrustDomains},
 	{
 		matches: (*fallbackState).canHollow, enable: (*fallbackState).enableHollow,
 		message: "replaying a schema change without validating existing rows: the region that made it has done so",
@@ -33,10 +34,22 @@ var fallbacks = []fallback{
 		message: "replaying rows with values whose text PostgreSQL does not accept: the region that wrote them has stored them",
 	},
 	{
+		matches: (*fallbackState).canStore, enable: (*fallbackState).enableStore,
+		message: "replaying rows with the leader's values of generated columns: this region does not compute the same",
+		attrs:   func(r refusal) []any { return []any{"table", r.conflict.Table} },
+	},
+	{matches: (*fallbackState).canNumber, enable: (*fallbackState).enableNumber},
+	{
 		matches: (*fallbackState).canLift, enable: (*fallbackState).enableLift,
 		message: "replaying rows without checking constraints: the region that wrote them has done so",
 	},
 	{matches: (*fallbackState).canGoRowByRow, enable: (*fallbackState).enableRowByRow},
+	{
+		matches: (*fallbackState).canGoBlind, enable: (*fallbackState).enableBlind,
+		level:   slog.LevelWarn,
+		message: "replaying rows without their generated values, which already differ from the leader's: run paxosctl verify",
+		attrs:   func(r refusal) []any { return []any{"table", r.conflict.Table} },
+	},
 	{
 		matches: (*fallbackState).canEndBuilds, enable: (*fallbackState).enableEndBuilds,
 		message: "replaying a batch without the indexes that are being built ahead",
@@ -59,8 +72,14 @@ type fallbackState struct {
 	lends   map[string]bool      // tables whose owner lacks rights
 	lifted  map[string]time.Time // tables whose constraints are disabled, and until when
 	lenient map[string]time.Time // tables whose values are read leniently, and until when
+	stores  map[string]time.Time // tables whose generated columns get the leader's values, and until when
+	numbers map[string]time.Time // tables whose identity columns can be updated, and until when
+
+	trustedDomains uint64 // the last slot whose schema changes run without the checks of domains
+	plansOutdated  bool   // they may have overrides that have ended
 
 	// For the present batch only.
+	blind    map[string]bool // see overrides
 	rowByRow bool
 	suspects map[string]bool // tables in which it met conflicts
 	idle     []string        // unique indexes that it does without
@@ -86,6 +105,7 @@ func refusalOf(err error) refusal {
 func (f *fallbackState) beginBatch() {
 	f.rowByRow, f.suspects, f.idle, f.compressed = false, nil, nil, nil
 	f.withoutBuilds = false
+	f.endOverrides()
 }
 
 // enableNext turns on the first fallback that matches, and returns it; nil if none is left.

@@ -169,6 +169,10 @@ func (p *pair) transactions() []Transaction {
 			local[binary.BigEndian.Uint32(raw[1:])] = string(schema) == entry.LocalSchema
 			err = p.builder.Define(raw)
 		case 'O', 'Y':
+		case 'M':
+			if m, _ := entry.ParseMessage(raw); !bytes.HasPrefix(m.Prefix, []byte(entry.LocalPrefix)) {
+				err = p.builder.Add(raw)
+			}
 		case 'I', 'U', 'D':
 			if !local[binary.BigEndian.Uint32(raw[1:])] {
 				err = p.builder.Add(raw)

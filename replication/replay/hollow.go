@@ -38,6 +38,38 @@ func refusedRows(err error) bool {
 	return false
 }
 
+// canTrustDomains reports whether a refused schema change may succeed without the checks of domains. Unlike a table that
+// appears empty, that helps a command which rewrites its table.
+func (f *fallbackState) canTrustDomains(r refusal) bool {
+	pg, ok := errors.AsType[*pgconn.PgError](r.err)
+	return ok && pg.TableName == "" && f.canHollow(r) && f.trustedDomains != r.conflict.Slot
+}
+
+func (f *fallbackState) enableTrustDomains(r refusal) { f.trustedDomains = r.conflict.Slot }
+
+// withoutDomainChecks runs a command that changes a table while no domain has a check, if the fallback asks for that.
+func (a *applier) withoutDomainChecks(e *effects, run func() error) error {
+	if a.s.fallbacks.trustedDomains != a.slot || e.Tag != "ALTER TABLE" {
+		return run()
+	}
+	if err := a.settle(); err != nil {
+		return err
+	}
+	var checks []uint32
+	err := a.s.conn.QueryRow(a.ctx, `WITH lifted AS (UPDATE pg_constraint SET contype = '-' WHERE contypid >= 16384 AND contype = 'c' RETURNING oid)
+		SELECT ARRAY (TABLE lifted)`).Scan(&checks)
+	if err != nil {
+		return fmt.Errorf("disable the checks of domains: %w", err)
+	}
+	if err := run(); err != nil {
+		return err
+	}
+	if _, err := a.s.conn.Exec(a.ctx, "UPDATE pg_constraint SET contype = 'c' WHERE oid = ANY ($1)", checks); err != nil {
+		return fmt.Errorf("enable the checks of domains again: %w", err)
+	}
+	return nil
+}
+
 // canHollow reports whether a refused schema change may succeed if the tables that it checks
 // appear empty.
 func (f *fallbackState) canHollow(r refusal) bool {

@@ -169,8 +169,11 @@ func (a *applier) liftDomains(t *target) error {
 // putBack enables again what the transaction has disabled. Everything before must have
 // been sent.
 func (a *applier) putBack() error {
-	if !a.lifts.any() && !a.pl.confined {
+	if !a.lifts.any() && !a.pl.confined && len(a.pl.ordinary) == 0 {
 		return nil
+	}
+	if err := a.pl.restoreColumns(); err != nil {
+		return err
 	}
 	if err := a.pl.drain(); err != nil {
 		return err

@@ -268,3 +268,19 @@ func TestStatisticsDecideNothing(t *testing.T) {
 		})
 	}
 }
+
+// TestTemporalKeyIsLookedUp: a row is found by the index of a key WITHOUT OVERLAPS, and not by reading its history.
+func TestTemporalKeyIsLookedUp(t *testing.T) {
+	p := newPair(t)
+	postgrestest.Since(t, p.server, 18)
+	p.both(`CREATE EXTENSION btree_gist; CREATE TABLE rates (currency text, valid daterange, rate numeric, PRIMARY KEY (currency, valid WITHOUT OVERLAPS));
+		INSERT INTO rates SELECT 'USD', daterange(date '2010-01-01' + i, date '2010-01-02' + i), 1 FROM generate_series(1, 2000) i`)
+	p.do("UPDATE rates SET rate = 2 WHERE valid && daterange('2015-01-01', '2015-02-01')", "DELETE FROM rates WHERE valid && daterange('2015-03-01', '2015-04-01')")
+	s := p.connect()
+	p.apply(s, p.transactions())
+	postgrestest.Exec(t, s.conn, "SELECT pg_stat_force_next_flush()", "SELECT")
+	if read := one[int](t, s.conn, "SELECT (seq_tup_read + idx_tup_fetch)::int FROM pg_stat_user_tables WHERE relname = 'rates'"); read < 62 || read > 5000 {
+		t.Errorf("replay has read %d rows to change 62", read)
+	}
+	p.same("rates")
+}

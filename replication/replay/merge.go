@@ -21,13 +21,10 @@ import (
 // same update, and during step 4 a part of those that it had in the end. For that, a second update of a row that was
 // there before may not change a column that they read. Such an update begins a new run.
 //
-// Logical decoding would show fewer changes, and in another order. So nothing is merged in a database that has a subscriber.
+// Logical decoding would show fewer changes, and in another order. So nothing is merged in a database that has a subscriber: see order.go.
 
 // merged is the operation of a merged run. Its rows have the plan's columns, and a value that no change has sent is Unchanged.
 const merged entry.Op = 0xff
-
-// mergeChangesMin is the number of changes from which a batch saves more by merging than the search for subscribers costs.
-const mergeChangesMin = 32
 
 // fate is what a merged run has done with one key.
 type fate struct {
@@ -41,35 +38,11 @@ func (f fate) transient() bool { return !f.existed && !f.exists }
 func (f fate) updated() bool   { return f.existed && !f.removed }
 func (f fate) inserted() bool  { return f.exists && !f.updated() }
 
-// merging says whether a transaction of replay may merge changes.
-type merging struct {
-	wanted bool
-	asked  bool // whether the database has a subscriber
-}
-
-// subscribedSQL first gives the transaction an id. A replication slot that is made after that does not decode it.
-const subscribedSQL = `SELECT CASE WHEN pg_catalog.pg_current_xact_id() IS NOT NULL THEN EXISTS (` + slotsOfOthers + `) END`
-
 // merges reports whether a change goes into a merged run. One begins where a run of one operation would end. plain says
 // that such a run could take the change.
-func (a *applier) merges(p *plan, op entry.Op, plain bool) (bool, error) {
-	if !a.merging.wanted || !p.mergeable || a.singly(p) {
-		return false, nil
-	}
-	if r := &p.target.run; plain && (r.op == 0 || r.op == op) {
-		return false, nil
-	}
-	if !a.merging.asked {
-		if err := a.pl.drain(); err != nil {
-			return false, err
-		}
-		var subscribed bool
-		if err := queryRow(a.ctx, a.s.conn, subscribedSQL).Scan(&subscribed); err != nil {
-			return false, fmt.Errorf("look for subscribers of this database: %w", err)
-		}
-		a.merging = merging{wanted: !subscribed, asked: true}
-	}
-	return a.merging.wanted, nil
+func (a *applier) merges(p *plan, op entry.Op, plain bool) bool {
+	r := &p.target.run
+	return a.ordering == unobserved && p.mergeable && !a.singly(p, op) && !(plain && (r.op == 0 || r.op == op))
 }
 
 // merge adds a change that keeps its key, which old has. row is nil for a delete.
@@ -132,9 +105,7 @@ func (p *plan) changesConstrained(held, row []entry.Value) bool {
 
 // constrains reports whether a unique index or an exclusion constraint may read a column.
 func (t *target) constrains(c *targetColumn) bool {
-	return slices.ContainsFunc(t.indexes, func(x targetIndex) bool {
-		return x.reads(c) || slices.ContainsFunc(t.columns, func(other targetColumn) bool { return other.generated && x.reads(&other) })
-	})
+	return slices.ContainsFunc(t.indexes, func(x targetIndex) bool { return x.reads(c) })
 }
 
 func (x *targetIndex) reads(c *targetColumn) bool {

@@ -217,7 +217,7 @@ func TestSubscriberSeesUnmergedChanges(t *testing.T) {
 	if _, err := s.Flushed(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if got := rowMessages(t, g.target, g.destDB); len(want) < 2*mergeChangesMin || !slices.Equal(got, want) {
+	if got := rowMessages(t, g.target, g.destDB); len(want) < 64 || !slices.Equal(got, want) {
 		t.Errorf("the subscriber of the replica gets %d changes that are not the %d of the publisher", len(got), len(want))
 	}
 }

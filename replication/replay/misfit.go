@@ -40,8 +40,8 @@ func mayBeSameType(rowType, columnType uint32) bool {
 	return columnType >= builtInTypesEnd || columnType == pgtype.TextOID
 }
 
-// misfitsOf compares the columns of rows with those of their table. Generated columns are computed here, whether the
-// rows have them or not. The order of columns does not count, because an image can change it.
+// misfitsOf compares the columns of rows with those of their table. Rows need not have the
+// generated ones. The order of columns does not count, because an image can change it.
 func misfitsOf(rel *entry.Relation, t *target) (found []misfit) {
 	types := make(map[string]uint32, len(rel.Columns))
 	for _, c := range rel.Columns {

@@ -15,14 +15,42 @@ import (
 // missingValue is what the rows of a table have in a column that is younger than they are.
 type missingValue struct {
 	tableName
-	Column string `json:"column"`
-	Value  string `json:"value"` // an array of one
+	Column string  `json:"column"`
+	Value  *string `json:"value"` // an array of one; nil: NULL
+
+	before int16 // the number of the column of that name before the command; 0: there was none
+}
+
+// noteNumbers is called before the command. The leader cannot tell a column that this command has added from one that an
+// earlier command of the transaction has changed, and its own table may have been rewritten since that column was added.
+func (a *applier) noteNumbers(values []missingValue) error {
+	if len(values) == 0 {
+		return nil
+	}
+	if err := a.settle(); err != nil {
+		return err
+	}
+	var tables, columns []string
+	for _, m := range values {
+		tables, columns = append(tables, pgx.Identifier{m.Schema, m.Table}.Sanitize()), append(columns, m.Column)
+	}
+	var numbers []int16
+	err := a.s.conn.QueryRow(a.ctx, `SELECT ARRAY (
+		SELECT coalesce((SELECT attnum FROM pg_attribute WHERE attrelid = to_regclass(m.relation) AND attname = m.name::name), 0::int2)
+		  FROM unnest($1::text[], $2::text[]) m (relation, name))`, tables, columns).Scan(&numbers)
+	if err != nil {
+		return fmt.Errorf("look for the columns that a command adds: %w", err)
+	}
+	for i, number := range numbers {
+		values[i].before = number
+	}
+	return nil
 }
 
 // setMissingSQL returns a row only if the value has changed: the commands that rebuild the indexes which may read the column.
-const setMissingSQL = `UPDATE pg_attribute a SET attmissingval = array_in(textout($4), a.atttypid, a.atttypmod)
+const setMissingSQL = `UPDATE pg_attribute a SET atthasmissing = $4::text IS NOT NULL, attmissingval = array_in(textout($4), a.atttypid, a.atttypmod)
 	 WHERE a.ctid = (SELECT ctid FROM (SELECT ctid, * FROM pg_attribute
-	                                    WHERE attrelid = to_regclass(format('%I.%I', $1::text, $2::text)) AND attname = $3 AND atthasmissing OFFSET 0) own
+	                                    WHERE attrelid = to_regclass(format('%I.%I', $1::text, $2::text)) AND attname = $3 AND attnum <> $5 OFFSET 0) own
 	                  WHERE attmissingval::text COLLATE "C" IS DISTINCT FROM array_in(textout($4), atttypid, atttypmod)::text)
 	RETURNING (SELECT coalesce(string_agg('REINDEX INDEX ' || i.indexrelid::regclass, '; '), '') FROM pg_index i
 	            WHERE i.indrelid = a.attrelid
@@ -38,7 +66,7 @@ func (a *applier) setMissing(m missingValue) error {
 		}
 	}
 	var rebuild string
-	err := a.s.conn.QueryRow(a.ctx, setMissingSQL, m.Schema, m.Table, m.Column, m.Value).Scan(&rebuild)
+	err := a.s.conn.QueryRow(a.ctx, setMissingSQL, m.Schema, m.Table, m.Column, m.Value, m.before).Scan(&rebuild)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
 		return nil

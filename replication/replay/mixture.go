@@ -23,7 +23,7 @@ func (m *mixture) reset() {
 
 // mixes reports whether the changes of p's table may be in a mixture.
 func (a *applier) mixes(p *plan) bool {
-	return p.whole && p.free && len(p.key) > 0 && !a.singly(p) && !p.target.casts
+	return p.whole && p.free && len(p.key) > 0 && !a.singly(p, entry.Update) && !p.target.casts
 }
 
 // mixture returns the run of p's table, which is or becomes one.

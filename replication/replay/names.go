@@ -1,10 +1,10 @@
 package replay
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -70,6 +70,7 @@ func (a *applier) restoreSession() error {
 // Instead it is composed of the schemas of the functions and of the table, public, and
 // those of owners whose code runs here anyway.
 func (t *target) loadPath(ctx context.Context, conn *pgx.Conn) error {
+	var schemas []string
 	err := queryRow(ctx, conn, `
 		WITH called AS (
 			SELECT DISTINCT p.pronamespace, p.proowner FROM (
@@ -86,35 +87,22 @@ func (t *target) loadPath(ctx context.Context, conn *pgx.Conn) error {
 		  FROM pg_namespace n, pg_class c
 		 WHERE c.oid = $1 AND EXISTS (SELECT FROM called) AND n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', $2, $3)
 		   AND (n.nspowner IN (SELECT oid FROM trusted) OR n.nspname = 'public' OR n.oid = c.relnamespace OR n.oid IN (SELECT pronamespace FROM called))`,
-		t.oid, entry.LocalSchema, entry.FenceSchema).Scan(&t.path)
+		t.oid, entry.LocalSchema, entry.FenceSchema).Scan(&schemas)
 	if err != nil {
 		return fmt.Errorf("find the functions of table %s: %w", t.shown, err)
 	}
-	return nil
-}
-
-// widen adds a table's schemas to those that are on the search_path, after pg_catalog,
-// while rows are written.
-func (c *planCache) widen(t *target) {
-	for _, schema := range t.path {
-		if !slices.Contains(c.path, schema) {
-			c.path = append(c.path, schema)
-		}
+	if len(schemas) > 0 {
+		t.path = narrowPath + ", " + strings.Join(schemas, ", ")
 	}
+	return nil
 }
 
 // Anyone who can create functions in one of these schemas could have replay call theirs
 // instead of PostgreSQL's: that pg_catalog comes first does not help if the types of
 // another function's arguments fit better. So the path is wide only while rows are
 // written, by statements that name what they call with its schema. All other statements
-// run after drain, which narrows it. All rows are written with the same path, because
-// PostgreSQL plans a statement again when the path is another one.
-const narrowPath = "SET search_path = pg_catalog"
+// run after drain, which narrows it. Each table has its own path: the tables of two
+// tenants may call a function of the same name, which differs between their schemas.
+const narrowPath = "pg_catalog"
 
-func (c *planCache) widePath() string {
-	return "SET search_path = " + c.searchPath()
-}
-
-func (c *planCache) searchPath() string {
-	return strings.Join(append([]string{"pg_catalog"}, c.path...), ", ")
-}
+func (t *target) searchPath() string { return cmp.Or(t.path, narrowPath) }

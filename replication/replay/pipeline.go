@@ -2,6 +2,7 @@ package replay
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,6 +30,8 @@ type pipeline struct {
 	copying  chan error // the result of a COPY that runs; nil: none does
 	confined bool       // a statement ran with the rights of a table's owner: see putBack
 	unsorted bool       // enable_sort is off, until the next drain
+
+	ordinary map[string]ordinary // by the names of tables, until putBack
 }
 
 // expectation is what an outstanding answer must say.
@@ -70,10 +73,13 @@ func (pl *pipeline) exec(st *statement, params [][]byte, want expectation, forma
 			return err
 		}
 	}
-	if want.plan != nil && want.plan.target.owner != 0 {
+	if err := pl.makeOrdinary(want.plan); err != nil {
+		return err
+	}
+	if want.plan.target.owner != 0 {
 		return pl.confine(st, params, want)
 	}
-	if err := pl.widen(); err != nil {
+	if err := pl.usePath(want.plan.target.path); err != nil {
 		return err
 	}
 	return pl.send(st, params, want, formats...)
@@ -110,13 +116,13 @@ func (pl *pipeline) query(sql string, params [][]byte, want expectation, formats
 	return pl.sentOne(want)
 }
 
-// widen lets functions of tables find names, until the next drain.
-func (pl *pipeline) widen() error {
-	if pl.plans.wide || len(pl.plans.path) == 0 {
+// usePath lets the functions of a table find names, until the next drain. "" takes that back.
+func (pl *pipeline) usePath(path string) error {
+	if pl.plans.path == path {
 		return nil
 	}
-	pl.plans.wide = true
-	return pl.query(pl.plans.widePath(), nil, expectation{anyRows: true})
+	pl.plans.path = path
+	return pl.query("SET search_path = "+cmp.Or(path, narrowPath), nil, expectation{anyRows: true})
 }
 
 func (pl *pipeline) sentOne(want expectation) error {
@@ -157,7 +163,7 @@ func (pl *pipeline) receive(n int) error {
 			return pl.refused(want, err)
 		}
 		if !want.anyRows && !want.confined && tag.RowsAffected() != want.rows {
-			return &ConflictError{Slot: want.slot, Table: want.plan.target.shown, Key: want.key,
+			return &ConflictError{Slot: want.slot, Table: want.plan.target.shown, Key: want.key, plan: want.plan,
 				Want: fmt.Sprintf("%s %d row(s)", want.want, want.rows), Found: strconv.FormatInt(tag.RowsAffected(), 10)}
 		}
 	}
@@ -169,7 +175,7 @@ func (pl *pipeline) refused(want *expectation, err error) error {
 	if !(isConflict(err) || want.confined && isCode(err, "42501")) || want.plan == nil {
 		return err
 	}
-	conflict := &ConflictError{Slot: want.slot, Table: want.plan.target.shown, Key: want.key, Want: fmt.Sprintf("%s %d row(s)", want.want, want.rows)}
+	conflict := &ConflictError{Slot: want.slot, Table: want.plan.target.shown, Key: want.key, plan: want.plan, Want: fmt.Sprintf("%s %d row(s)", want.want, want.rows)}
 	if found, ok := countOf(err); ok && want.confined {
 		conflict.Found = found
 	} else {
@@ -181,11 +187,8 @@ func (pl *pipeline) refused(want *expectation, err error) error {
 // drain waits for all answers, after which the connection can be used for something
 // else.
 func (pl *pipeline) drain() error {
-	if pl.plans.wide {
-		pl.plans.wide = false
-		if err := pl.query(narrowPath, nil, expectation{anyRows: true}); err != nil {
-			return err
-		}
+	if err := pl.usePath(""); err != nil {
+		return err
 	}
 	if pl.unsorted {
 		pl.unsorted = false
@@ -228,13 +231,16 @@ func (pl *pipeline) discard() {
 		_ = pl.p.Close() // it returns the refusal again; the next statement finds a broken connection
 	}
 	pl.p, pl.pending, pl.read, pl.sent, pl.buffered = nil, pl.pending[:0], 0, 0, 0
-	pl.unsorted = false // the rollback restores the setting
+	pl.unsorted, pl.plans.path = false, "" // the rollback restores the settings
 }
 
 // copyIn sends rows in COPY's text format, and does not wait for the server to take them.
 // data must stay as it is until the next call of any method has returned.
 func (pl *pipeline) copyIn(sql string, data []byte, want expectation) error {
-	if err := pl.beforeCopy(); err != nil {
+	if err := pl.makeOrdinary(want.plan); err != nil {
+		return err
+	}
+	if err := pl.beforeCopy(want.plan.target); err != nil {
 		return err
 	}
 	copying := make(chan error, 1)
@@ -264,15 +270,15 @@ func (pl *pipeline) copied() error {
 }
 
 // copyFrom copies rows into a table whose functions can find names.
-func (pl *pipeline) copyFrom(rows io.Reader, sql string) (pgconn.CommandTag, error) {
-	if err := pl.beforeCopy(); err != nil {
+func (pl *pipeline) copyFrom(t *target, rows io.Reader, sql string) (pgconn.CommandTag, error) {
+	if err := pl.beforeCopy(t); err != nil {
 		return pgconn.CommandTag{}, err
 	}
 	return pl.conn.CopyFrom(pl.ctx, rows, sql)
 }
 
-func (pl *pipeline) beforeCopy() error {
-	if err := pl.widen(); err != nil {
+func (pl *pipeline) beforeCopy(t *target) error {
+	if err := pl.usePath(t.path); err != nil {
 		return err
 	}
 	return pl.sync()

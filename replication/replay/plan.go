@@ -35,6 +35,13 @@ type plan struct {
 	// constrained are those of rest that a unique index or an exclusion constraint may read.
 	constrained []int
 
+	// See generated.go.
+	told          bool // cols has generated columns
+	stores        bool // their values are written, and not computed
+	ordinary      ordinary
+	awaitsReports bool            // the relation lacks generated columns that the leader reports
+	extended      *entry.Relation // the relation with these
+
 	insert, insertMany, update, updateMany, remove, removeMany *statement
 	copyIn                                                     string
 	others                                                     map[string]*statement // at most othersMax
@@ -66,8 +73,7 @@ type planCache struct {
 	targets    map[[2]string]*target
 	statements *int // prepared in the connection, also by the caches of other shards
 	last       *plan
-	path       []string // schemas after pg_catalog while rows are written
-	wide       bool     // they are on the session's search_path
+	path       string // the session's search_path, while that is a table's own; otherwise ""
 }
 
 func newPlanCache(statements *int) *planCache {
@@ -78,7 +84,7 @@ func newPlanCache(statements *int) *planCache {
 func (c *planCache) full() bool { return len(c.plans) >= plansMax || *c.statements >= statementsMax }
 
 // load creates the plan for a relation. The connection must be free for queries.
-func (c *planCache) load(ctx context.Context, conn *pgx.Conn, rel *entry.Relation) (*plan, error) {
+func (c *planCache) load(ctx context.Context, conn *pgx.Conn, rel *entry.Relation, o overrides) (*plan, error) {
 	id := [2]string{rel.Schema, rel.Name}
 	t := c.targets[id]
 	if t == nil {
@@ -89,11 +95,10 @@ func (c *planCache) load(ctx context.Context, conn *pgx.Conn, rel *entry.Relatio
 		if t == nil {
 			return nil, &ConflictError{Table: rel.Schema + "." + rel.Name, Want: wantTable}
 		}
-		c.widen(t)
 		tablesOf(conn)[t.oid] = true
 		c.targets[id] = t
 	}
-	p, err := newPlan(rel, t)
+	p, err := newPlan(rel, t, o)
 	if err != nil {
 		return nil, err
 	}
@@ -101,18 +106,19 @@ func (c *planCache) load(ctx context.Context, conn *pgx.Conn, rel *entry.Relatio
 	return p, nil
 }
 
-func newPlan(rel *entry.Relation, t *target) (*plan, error) {
+func newPlan(rel *entry.Relation, t *target, o overrides) (*plan, error) {
 	p := &plan{rel: rel, target: t, serials: serialsOf(rel, t), misfits: misfitsOf(rel, t), others: make(map[string]*statement)}
 	for i := range rel.Columns {
 		c := t.column(rel.Columns[i].Name)
 		if c == nil {
 			return nil, &ConflictError{Table: t.shown, Want: fmt.Sprintf("column %q to exist", rel.Columns[i].Name), Misfit: true}
 		}
-		if c.generated {
+		if c.generated && (!c.reported || o.blind) {
 			continue // computed here again
 		}
 		p.cols = append(p.cols, planColumn{source: i, name: pgx.Identifier{c.name}.Sanitize(), targetColumn: c})
 	}
+	p.override(o)
 	index := p.identify()
 	for i := range p.cols {
 		if !slices.Contains(p.key, i) {
@@ -126,15 +132,15 @@ func newPlan(rel *entry.Relation, t *target) (*plan, error) {
 			}
 		}
 	}
-	p.free = index != nil && !p.restHasIdentityAlways() ||
-		p.whole && len(t.indexes) == 0 && !slices.ContainsFunc(p.cols, func(c planColumn) bool { return c.identityAlways })
+	p.free = index != nil && !p.hasGeneratedKey() || p.whole && len(t.indexes) == 0
 	for i := range t.indexes {
 		x := &t.indexes[i]
 		if x.exclusion || x.partial || !sameColumns(x.columns, p.keyNames()) {
 			p.free = false
 		}
 	}
-	p.mergeable = p.byKey != nil && !t.partitioned && !t.casts && !p.restHasIdentityAlways()
+	// An update of the inputs of generated columns does not keep the order of its rows, which other unique indexes need.
+	p.mergeable = p.byKey != nil && !t.partitioned && !t.casts && !p.hasGeneratedKey() && (p.free || !t.hasGenerated())
 	if p.mergeable && !p.free {
 		p.constrained = slices.DeleteFunc(slices.Clone(p.rest), func(k int) bool { return !t.constrains(p.cols[k].targetColumn) })
 	}
@@ -173,7 +179,7 @@ func (p *plan) identify() *targetIndex {
 	}
 	for i := range p.target.indexes {
 		x := &p.target.indexes[i]
-		if !x.partial && !x.exclusion && !x.deferred && sameColumns(x.columns, names) {
+		if !x.partial && x.unique && !x.deferred && sameColumns(x.columns, names) {
 			return x
 		}
 	}
@@ -195,10 +201,6 @@ func (p *plan) keyNames() []string {
 		names[i] = p.cols[k].targetColumn.name
 	}
 	return names
-}
-
-func (p *plan) restHasIdentityAlways() bool {
-	return slices.ContainsFunc(p.rest, func(i int) bool { return p.cols[i].identityAlways })
 }
 
 func sameColumns(a, b []string) bool {
@@ -285,10 +287,10 @@ func (p *plan) fromKey(values keyValues) string {
 
 func (p *plan) keyInOrder() bool { return p.byKey != nil && p.byKey.inOrder }
 
-// onOneRow returns the statement that has the condition for one row t between two texts. Its parameters,
+// onOneRow returns the statement that ends with the condition for one row t. Its parameters,
 // from 1 on, are the values of the key without those in nulls, which are NULL: an index serves only if
 // the statement says where to look for NULL.
-func (p *plan) onOneRow(before string, nulls []int, after string) *statement {
+func (p *plan) onOneRow(before string, nulls []int) *statement {
 	values := func(i int) string {
 		nullsBefore, null := slices.BinarySearch(nulls, i)
 		if null {
@@ -304,9 +306,9 @@ func (p *plan) onOneRow(before string, nulls []int, after string) *statement {
 	case inOrder:
 		place = "SELECT t.tableoid, t.ctid" + p.fromKey(values)
 	default:
-		return &statement{sql: before + " WHERE " + p.sameKey(values) + after}
+		return &statement{sql: before + " WHERE " + p.sameKey(values)}
 	}
-	return &statement{sql: before + " WHERE (t.tableoid, t.ctid) = (" + place + ")" + after, inOrder: inOrder}
+	return &statement{sql: before + " WHERE (t.tableoid, t.ctid) = (" + place + ")", inOrder: inOrder}
 }
 
 // onManyRows returns the statement that ends with the join of the rows t and the rows u, which have these
@@ -348,29 +350,42 @@ func (p *plan) unnestedFrom(rows string, c int) string {
 	return s
 }
 
+// insertInto returns the beginning of an INSERT, and the values of the columns that it names.
+func (p *plan) insertInto(value func(c int) string) (sql, values string) {
+	written := slices.DeleteFunc(p.all(), p.computed)
+	if sql = "INSERT INTO " + p.target.name + " AS t"; len(written) == 0 {
+		return sql, ""
+	}
+	list := make([]string, len(written))
+	for i, c := range written {
+		list[i] = value(c)
+	}
+	return sql + " (" + p.columnList(written) + ") OVERRIDING SYSTEM VALUE", strings.Join(list, ", ")
+}
+
 func (p *plan) insertStatement() *statement {
 	if p.insert == nil {
-		values := make([]string, len(p.cols))
-		for i := range p.cols {
-			values[i] = parameter(i+1, p.cols[i].typ)
+		value := func(c int) string { return parameter(c+1, p.cols[c].typ) }
+		sql, values := p.insertInto(value)
+		if values == "" {
+			sql += " DEFAULT VALUES"
+		} else {
+			sql += " VALUES (" + values + ")"
 		}
-		sql := "INSERT INTO " + p.target.name + " DEFAULT VALUES"
-		if len(p.cols) > 0 {
-			sql = "INSERT INTO " + p.target.name + " (" + p.columnList(p.all()) + ") OVERRIDING SYSTEM VALUE VALUES (" + strings.Join(values, ", ") + ")"
-		}
-		p.insert = &statement{sql: sql}
+		p.insert = &statement{sql: sql + p.comparison(p.all(), value)}
 	}
 	return p.insert
 }
 
 func (p *plan) insertManyStatement() *statement {
 	if p.insertMany == nil {
-		values := make([]string, len(p.cols))
-		for i := range p.cols {
-			values[i] = p.unnested(i)
+		sql, values := p.insertInto(p.unnested)
+		sql += " SELECT " + values + " FROM " + p.unnest(p.all())
+		if p.compares() { // RETURNING cannot name the rows u, but has their order
+			same := "ARRAY (TABLE made) OPERATOR(pg_catalog.=) ARRAY (SELECT " + p.computedIn(p.all(), p.unnested) + " FROM " + p.unnest(p.all()) + ")"
+			sql = "WITH made AS (" + sql + " RETURNING " + p.computedIn(p.all(), p.stored) + ") SELECT (SELECT " + insistOn(same) + ") FROM made"
 		}
-		p.insertMany = &statement{sql: "INSERT INTO " + p.target.name + " (" + p.columnList(p.all()) + ") OVERRIDING SYSTEM VALUE SELECT " +
-			strings.Join(values, ", ") + " FROM " + p.unnest(p.all())}
+		p.insertMany = &statement{sql: sql}
 	}
 	return p.insertMany
 }
@@ -378,41 +393,10 @@ func (p *plan) insertManyStatement() *statement {
 // updateStatement returns an update of the columns in set; their values follow those of
 // the key, of which the ones in nulls are NULL.
 func (p *plan) updateStatement(set, nulls []int) *statement {
-	if len(set) == 0 {
-		// Nothing to write, but the row must be there.
-		return p.onOneRow("SELECT"+p.target.from(), nulls, " FOR UPDATE")
-	}
-	identityAlways := slices.ContainsFunc(set, func(i int) bool { return p.cols[i].identityAlways })
-	if identityAlways {
-		return p.replaceStatement(set, nulls)
-	}
-	assignments := make([]string, len(set))
-	for i, c := range set {
-		assignments[i] = p.cols[c].name + " = " + parameter(len(p.key)-len(nulls)+i+1, p.cols[c].typ)
-	}
-	return p.onOneRow("UPDATE "+p.target.aliased()+" SET "+strings.Join(assignments, ", "), nulls, "")
-}
-
-// replaceStatement returns the update of a column GENERATED ALWAYS AS IDENTITY. UPDATE can
-// only set such a column to its default, so the row is deleted and inserted again.
-func (p *plan) replaceStatement(set, nulls []int) *statement {
-	var names, values []string
-	for i := range p.target.columns {
-		c := &p.target.columns[i]
-		if c.generated {
-			continue
-		}
-		name := pgx.Identifier{c.name}.Sanitize()
-		value := "d." + name
-		for n, s := range set {
-			if p.cols[s].targetColumn == c {
-				value = parameter(len(p.key)-len(nulls)+n+1, c.typ)
-			}
-		}
-		names, values = append(names, name), append(values, value)
-	}
-	return p.onOneRow("WITH d AS (DELETE"+p.target.from(), nulls, " RETURNING t.*) INSERT INTO "+p.target.name+
-		" ("+strings.Join(names, ", ")+") OVERRIDING SYSTEM VALUE SELECT "+strings.Join(values, ", ")+" FROM d")
+	value := func(c int) string { return parameter(len(p.key)-len(nulls)+slices.Index(set, c)+1, p.cols[c].typ) }
+	return p.updating(set, value, func(assignments string) *statement {
+		return p.onOneRow("UPDATE "+p.target.aliased()+" SET "+assignments, nulls)
+	})
 }
 
 // updateAllStatement returns the statement for updates that do not change the key and
@@ -454,11 +438,9 @@ func (p *plan) updateSomeOfManyStatement(set []int) *statement {
 }
 
 func (p *plan) updateManyOf(set []int) *statement {
-	assignments := make([]string, len(set))
-	for i, c := range set {
-		assignments[i] = p.cols[c].name + " = " + p.unnested(c)
-	}
-	return p.onManyRows("UPDATE "+p.target.aliased()+" SET "+strings.Join(assignments, ", ")+" FROM ", slices.Concat(p.key, set))
+	return p.updating(set, p.unnested, func(assignments string) *statement {
+		return p.onManyRows("UPDATE "+p.target.aliased()+" SET "+assignments+" FROM ", slices.Concat(p.key, set))
+	})
 }
 
 func (p *plan) deleteStatement() *statement { return p.deleteSomeStatement(nil) }
@@ -476,7 +458,7 @@ func (p *plan) deleteSomeStatement(nulls []int) *statement {
 }
 
 func (p *plan) deleteOf(nulls []int) *statement {
-	return p.onOneRow("DELETE"+p.target.from(), nulls, "")
+	return p.onOneRow("DELETE"+p.target.from(), nulls)
 }
 
 func (p *plan) deleteManyStatement() *statement {

@@ -179,9 +179,13 @@ func (s *Session) refuseSchemaChange(t *Transaction) error {
 
 // restore inserts the touched rows of a table as they are at the slot.
 func (a *applier) restore(r *Repair, t *touchedTable) (int64, error) {
-	q := RowsQuery{Schema: t.plan.rel.Schema, Table: t.plan.rel.Name, Key: t.names}
-	for i := range t.plan.cols {
-		q.Columns = append(q.Columns, t.plan.cols[i].targetColumn.name)
+	p, err := a.plan(t.plan.withGenerated())
+	if err != nil {
+		return 0, err
+	}
+	q := RowsQuery{Schema: p.rel.Schema, Table: p.rel.Name, Key: t.names}
+	for i := range p.cols {
+		q.Columns = append(q.Columns, p.cols[i].targetColumn.name)
 	}
 	var restored int64
 	width := len(t.names)
@@ -203,7 +207,7 @@ func (a *applier) restore(r *Repair, t *touchedTable) (int64, error) {
 			sent, fetchErr = r.Rows(a.ctx, q, pw)
 			pw.CloseWithError(fetchErr)
 		}()
-		inserted, err := a.load(t.plan, pr)
+		inserted, err := a.load(p, pr)
 		pr.CloseWithError(errors.New("the rows are no longer needed"))
 		<-fetched
 		if isCode(err, "57014") && fetchErr != nil {

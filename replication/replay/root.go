@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// loadRoot makes the rows of a partition go through the topmost table if that is
+// loadRoot makes the rows of a partition go through the topmost table above it that is
 // partitioned by the hash of an enum. Such a hash depends on an oid that differs
 // between databases, so here the same rows belong to other partitions.
 func (t *target) loadRoot(ctx context.Context, conn *pgx.Conn) error {
@@ -15,11 +15,11 @@ func (t *target) loadRoot(ctx context.Context, conn *pgx.Conn) error {
 	err := queryRow(ctx, conn, `
 		SELECT n.nspname::text, r.relname::text, (SELECT count(*) FROM pg_partition_tree(r.oid) WHERE isleaf)
 		  FROM pg_class r JOIN pg_namespace n ON n.oid = r.relnamespace
-		 WHERE r.oid = pg_partition_root($1) AND EXISTS (
-		       SELECT FROM pg_partition_ancestors($1) p JOIN pg_partitioned_table h ON h.partrelid = p.relid AND h.partstrat = 'h'
+		 WHERE r.oid = (
+		       SELECT p.relid FROM pg_partition_ancestors($1) WITH ORDINALITY p (relid, height) JOIN pg_partitioned_table h ON h.partrelid = p.relid AND h.partstrat = 'h'
 		         JOIN pg_attribute a ON a.attrelid = h.partrelid AND a.attnum = ANY (h.partattrs::int2[]) JOIN pg_type y ON y.oid = a.atttypid
 		         LEFT JOIN pg_type b ON b.oid = y.typbasetype LEFT JOIN pg_type e ON e.oid = y.typelem
-		        WHERE 'e' IN (y.typtype, b.typtype, e.typtype))`, t.oid).Scan(&schema, &name, &t.siblings)
+		        WHERE 'e' IN (y.typtype, b.typtype, e.typtype) ORDER BY p.height DESC LIMIT 1)`, t.oid).Scan(&schema, &name, &t.siblings)
 	if err == pgx.ErrNoRows {
 		return nil
 	}
@@ -31,7 +31,7 @@ func (t *target) loadRoot(ctx context.Context, conn *pgx.Conn) error {
 }
 
 // emptied refuses a TRUNCATE of only some of these partitions, because there is no way
-// to know here which rows they contained.
+// to know here which rows they contained. The leader refuses that too, but earlier versions did not.
 func (a *applier) emptied(targets []*target) error {
 	named := make(map[string]int)
 	for _, t := range targets {

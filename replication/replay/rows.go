@@ -82,7 +82,7 @@ func (r *RowReader) Copy(ctx context.Context, q RowsQuery, w io.Writer) (rows in
 	}
 	sql := "SELECT t.* FROM " + p.unnest(p.key) + ", LATERAL (SELECT " + strings.Join(columns, ", ") + p.fromKey(p.unnestedKey) + ") AS t"
 	sql = strings.ReplaceAll(sql, parameterMark+"::", parameterMark+"::pg_catalog.text::")
-	query := asowner.Query{Table: p.target.oid, SQL: string(withValues(sql, keys.arrays())), Path: strings.Join(append([]string{"pg_catalog"}, p.target.path...), ", ")}
+	query := asowner.Query{Table: p.target.oid, SQL: string(withValues(sql, keys.arrays())), Path: p.target.searchPath()}
 	err = asowner.Read(ctx, r.conn, query, func(sql string) (err error) {
 		rows, err = copyResult(r.conn.PgConn().ExecParams(ctx, sql, nil, nil, nil, nil), w)
 		return err
@@ -137,12 +137,12 @@ func (r *RowReader) plan(ctx context.Context, q *RowsQuery) (*plan, error) {
 	rel := &entry.Relation{Schema: q.Schema, Name: q.Table, Identity: 'd'}
 	for _, name := range q.Columns {
 		c := t.column(name)
-		if c == nil || c.generated {
+		if c == nil || c.generated && !c.reported {
 			return nil, unfit("column %q of table %s does not exist, or is generated", name, t.shown)
 		}
 		rel.Columns = append(rel.Columns, entry.Column{Name: name, TypeOID: c.typeOID, Key: slices.Contains(q.Key, name)})
 	}
-	p, err := newPlan(rel, t)
+	p, err := newPlan(rel, t, overrides{})
 	if err != nil {
 		return nil, err
 	}

@@ -224,7 +224,7 @@ func (r *Running) work(ctx context.Context) error {
 	a := &applier{s: s, ctx: ctx, volatile: true, admit: r.admit, pl: pipeline{ctx: ctx, conn: s.conn.PgConn(), plans: s.plans}}
 	defer a.pl.copied() // after an error
 	a.unpublishing.wanted = s.cfg.Publication != "" && s.cfg.MayUnpublish()
-	a.merging.wanted, a.prefetching.allowed = true, true
+	a.prefetching.allowed = true
 	defer s.prefetcher.Close()
 	a.tx = &Transaction{Payload: entry.Payload{Type: entry.TypeCommit}, Fragments: r.again}
 	if err := a.pl.query("BEGIN", nil, expectation{anyRows: true}); err != nil {
@@ -342,6 +342,7 @@ func (r *Running) admit(c *entry.Change) error {
 		if c.Op == entry.DDL || c.Prefix == entry.GuessPrefix {
 			r.changesSchema.Store(true)
 		}
+	case c.Prefix == entry.GeneratedPrefix:
 	case c.Prefix == entry.SessionPrefix || c.Prefix == entry.LargeObjectPrefix || c.Prefix == entry.AnalyzePrefix || c.Prefix == entry.TruncatedPrefix || c.Prefix == entry.PublishedPrefix:
 	case strings.HasPrefix(c.Prefix, entry.ReservedPrefix):
 		return fmt.Errorf("it has a message %s", c.Prefix)
@@ -374,6 +375,9 @@ func (a *applier) finishRunning() error {
 		}
 	}
 	if err := a.s.reader.Finish(); err != nil {
+		return err
+	}
+	if err := a.release(); err != nil {
 		return err
 	}
 	if err := a.unmet(); err != nil {

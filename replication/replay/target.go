@@ -20,7 +20,7 @@ type target struct {
 	indexes      []targetIndex
 	tableIndexes []tableIndex
 	serials      []serial
-	fires        bool // it has triggers or rules that would also fire in replay
+	fires        bool // it has triggers or rules that would also fire in replay, or have each update compute its generated columns
 	trees        bool // it has a column of pg_node_tree
 	casts        bool // users have redefined the cast of text to the type of a column, which statements for many rows need
 
@@ -29,11 +29,12 @@ type target struct {
 	// calls has the statements that confining has made, by the names of their functions.
 	calls map[string]*statement
 
-	siblings int      // number of leaf partitions of the table through which its rows go; 0: they go there directly
-	path     []string // schemas in which its functions look for names, quoted
+	siblings int    // number of leaf partitions of the table through which its rows go; 0: they go there directly
+	path     string // the search_path in which its functions look for names; "": it has none that do
 
-	judged bool // whether this transaction has decided what to disable: see lift
-	run    run  // changes of this table that have not been sent yet
+	judged  bool // whether this transaction has decided what to disable: see lift
+	changed bool // whether this transaction has had a change of it: see keepOrder
+	run     run  // changes of this table that have not been sent yet
 }
 
 type targetColumn struct {
@@ -47,6 +48,8 @@ type targetColumn struct {
 	large          bool   // its values can be compressed or stored apart
 	collatable     bool
 	generated      bool
+	reported       bool    // the leader reports the values of this generated column
+	inputs         []int16 // the numbers of the columns from which it is computed
 	identityAlways bool
 }
 
@@ -56,6 +59,7 @@ type targetIndex struct {
 	primary   bool
 	deferred  bool // deferrable, so it cannot identify rows
 	partial   bool // has a predicate or expressions, or is not valid
+	unique    bool // also a temporal key, which is an exclusion constraint too
 	exclusion bool
 	columns   []string // key columns
 
@@ -97,6 +101,7 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 		       EXISTS (SELECT FROM pg_trigger g JOIN pg_proc f ON f.oid = g.tgfoid
 		                WHERE g.tgrelid = ANY (tree.oids) AND NOT g.tgisinternal AND g.tgenabled IN ('A', 'R')
 		                  AND f.pronamespace NOT IN (SELECT oid FROM pg_namespace WHERE nspname IN ($3, $4)))
+		    OR EXISTS (SELECT FROM pg_trigger g WHERE g.tgrelid = c.oid AND g.tgname = 'quorate_generated_all' OFFSET 0)
 		    OR EXISTS (SELECT FROM pg_rewrite r WHERE r.ev_class = c.oid AND r.ev_enabled IN ('A', 'R') OFFSET 0),
 		       EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL) OFFSET 0)
 		    OR EXISTS (SELECT FROM pg_statistic_ext s WHERE s.stxrelid = c.oid AND s.stxexprs IS NOT NULL OFFSET 0)
@@ -138,7 +143,7 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 	// Include unique indexes of partitions, because they also apply to rows that are
 	// inserted through the root. The cast keeps the planner from reading all indexes in their order.
 	rows, err = query(ctx, conn, `
-		SELECT i.indexrelid, i.indisprimary AND i.indrelid = $1, NOT i.indimmediate, i.indpred IS NOT NULL OR i.indexprs IS NOT NULL OR i.indrelid <> $1 OR NOT i.indisvalid, i.indisexclusion,
+		SELECT i.indexrelid, i.indisprimary AND i.indrelid = $1, NOT i.indimmediate, i.indpred IS NOT NULL OR i.indexprs IS NOT NULL OR i.indrelid <> $1 OR NOT i.indisvalid, i.indisunique, i.indisexclusion,
 		       ARRAY (SELECT coalesce(a.attname::text, '') FROM generate_series(0, i.indnkeyatts - 1) k
 		                LEFT JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[k] ORDER BY k),
 		       concat(i.indexprs, i.indpred)
@@ -148,7 +153,7 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 		   AND (i.indisunique OR i.indisexclusion) ORDER BY i.indexrelid::int8`, t.oid)
 	if err == nil {
 		t.indexes, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (x targetIndex, err error) {
-			err = row.Scan(&x.oid, &x.primary, &x.deferred, &x.partial, &x.exclusion, &x.columns, &x.expressions)
+			err = row.Scan(&x.oid, &x.primary, &x.deferred, &x.partial, &x.unique, &x.exclusion, &x.columns, &x.expressions)
 			return x, err
 		})
 	}
@@ -168,6 +173,11 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 	}
 	if err := t.loadOwner(ctx, conn); err != nil {
 		return nil, err
+	}
+	if t.hasGenerated() {
+		if err := t.loadGenerated(ctx, conn); err != nil {
+			return nil, err
+		}
 	}
 	if computes {
 		if err := t.loadPath(ctx, conn); err != nil {

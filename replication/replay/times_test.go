@@ -1,11 +1,10 @@
 package replay
 
 import (
-	"errors"
 	"strings"
 	"testing"
 
-	"github.com/jackc/pgx/v5/pgconn"
+	"quorate/replication/catalog"
 )
 
 const timesSchema = `DROP PUBLICATION IF EXISTS recent; DROP SCHEMA IF EXISTS inside CASCADE; DROP SCHEMA public CASCADE; CREATE SCHEMA public;
@@ -20,40 +19,39 @@ var timeConstants = []struct{ literal, typeName string }{
 	{`$at$ Now $at$`, "timestamptz"},
 	{`'[now,)'`, "tstzrange"},
 	{`E'{"now"}'`, "timetz[]"},
-	{`'(1,now)'`, "stamp"},
+	{`'(1,"n"ow)'`, "stamp"},
+	{`'now()'`, "timestamp"},
+	{`E'\x6eow'`, "time"},
+	{"'no'\n'w'", "timestamptz"},
 }
 
 // timePlaces are commands that store a constant. VALUE stands for the constant, and TYPE_NAME for its type.
-var timePlaces = []struct {
-	command string
-	refused bool
-}{
-	{command: "ALTER TABLE t ADD c TYPE_NAME DEFAULT VALUE"},
-	{command: "ALTER TABLE t ADD c TYPE_NAME DEFAULT CASE WHEN random() < 2 THEN VALUE END"},
-	{command: "ALTER TABLE t ADD c TYPE_NAME CHECK (c <> VALUE)"},
-	{command: "ALTER TABLE t ALTER note TYPE TYPE_NAME USING VALUE"},
-	{command: "CREATE DOMAIN d AS TYPE_NAME DEFAULT CASE WHEN random() < 2 THEN VALUE END CHECK (value <> VALUE)"},
-	{command: "CREATE FOREIGN TABLE f (c TYPE_NAME DEFAULT VALUE CHECK (c <> VALUE)) SERVER nowhere"},
-	{command: "ALTER TABLE t ADD c TYPE_NAME DEFAULT VALUE, ALTER c SET DEFAULT NULL"},
-	{command: "CREATE TABLE k (c TYPE_NAME CONSTRAINT c CHECK (c <> VALUE)); COMMENT ON CONSTRAINT c ON k IS 'kept'; ALTER TABLE k ADD s text DEFAULT 'today'"},
-	{command: "CREATE TEMP TABLE heir () INHERITS (t); ALTER TABLE t ADD c TYPE_NAME DEFAULT VALUE; DROP TABLE heir"},
-	{command: "CREATE TABLE k (c TYPE_NAME, f float8 CHECK (f < '0.1234567890123456' OR c <> VALUE))"},
-	{command: "CREATE MATERIALIZED VIEW m AS SELECT VALUE AS c"},
-	{command: "CREATE VIEW v AS SELECT NULL::TYPE_NAME AS c; ALTER VIEW v ALTER c SET DEFAULT VALUE"},
-	{command: "CREATE VIEW v AS SELECT VALUE AS c"},
-	{command: "CREATE INDEX ON t (id) WHERE VALUE IS NOT NULL"},
-	{command: "CREATE POLICY p ON t USING (VALUE IS NOT NULL)"},
-	{command: "CREATE FUNCTION f(c TYPE_NAME DEFAULT VALUE) RETURNS int RETURN 1"},
-	{command: "CREATE TRIGGER g BEFORE INSERT ON parts FOR EACH ROW WHEN (VALUE IS NOT NULL) EXECUTE FUNCTION pass()"},
-	{command: "CREATE CONSTRAINT TRIGGER g AFTER INSERT ON t FOR EACH ROW WHEN (VALUE IS NOT NULL) EXECUTE FUNCTION pass()"},
-	{command: "CREATE RULE r AS ON INSERT TO t DO ALSO SELECT VALUE"},
-
-	{command: "ALTER TABLE t ADD c TYPE_NAME GENERATED ALWAYS AS (VALUE) STORED", refused: true},
-	{command: "ALTER TABLE t ADD EXCLUDE (id WITH =) WHERE (VALUE IS NOT NULL)", refused: true},
-	{command: "CREATE TABLE k (c TYPE_NAME) PARTITION BY LIST ((c < VALUE))", refused: true},
-	{command: "CREATE INDEX ON parts (id) WHERE VALUE IS NOT NULL", refused: true},
-	{command: "CREATE STATISTICS s ON (id > 0 AND VALUE IS NOT NULL) FROM t", refused: true},
-	{command: "CREATE SCHEMA inside CREATE VIEW v AS SELECT VALUE AS c", refused: true},
+var timePlaces = []string{
+	"ALTER TABLE t ADD c TYPE_NAME DEFAULT VALUE",
+	"ALTER TABLE t ADD c TYPE_NAME DEFAULT CASE WHEN random() < 2 THEN VALUE END",
+	"ALTER TABLE t ADD c TYPE_NAME CHECK (c <> VALUE)",
+	"ALTER TABLE t ALTER note TYPE TYPE_NAME USING VALUE",
+	"CREATE DOMAIN d AS TYPE_NAME DEFAULT CASE WHEN random() < 2 THEN VALUE END CHECK (value <> VALUE)",
+	"CREATE FOREIGN TABLE f (c TYPE_NAME DEFAULT VALUE CHECK (c <> VALUE)) SERVER nowhere",
+	"ALTER TABLE t ADD c TYPE_NAME DEFAULT VALUE, ALTER c SET DEFAULT NULL",
+	"CREATE TABLE k (c TYPE_NAME CONSTRAINT c CHECK (c <> VALUE)); COMMENT ON CONSTRAINT c ON k IS 'kept'; ALTER TABLE k ADD s text DEFAULT 'today'",
+	"CREATE TEMP TABLE heir () INHERITS (t); ALTER TABLE t ADD c TYPE_NAME DEFAULT VALUE; DROP TABLE heir",
+	"CREATE TABLE k (c TYPE_NAME, f float8 CHECK (f < '0.1234567890123456' OR c <> VALUE))",
+	"CREATE MATERIALIZED VIEW m AS SELECT VALUE AS c",
+	"CREATE VIEW v AS SELECT NULL::TYPE_NAME AS c; ALTER VIEW v ALTER c SET DEFAULT VALUE",
+	"CREATE VIEW v AS SELECT VALUE AS c",
+	"CREATE INDEX ON t (id) WHERE VALUE IS NOT NULL",
+	"CREATE POLICY p ON t USING (VALUE IS NOT NULL)",
+	"CREATE FUNCTION f(c TYPE_NAME DEFAULT VALUE) RETURNS int RETURN 1",
+	"CREATE TRIGGER g BEFORE INSERT ON parts FOR EACH ROW WHEN (VALUE IS NOT NULL) EXECUTE FUNCTION pass()",
+	"CREATE CONSTRAINT TRIGGER g AFTER INSERT ON t FOR EACH ROW WHEN (VALUE IS NOT NULL) EXECUTE FUNCTION pass()",
+	"CREATE RULE r AS ON INSERT TO t DO ALSO SELECT VALUE",
+	"ALTER TABLE t ADD c TYPE_NAME GENERATED ALWAYS AS (VALUE) STORED",
+	"ALTER TABLE t ADD EXCLUDE (id WITH =) WHERE (VALUE IS NOT NULL)",
+	"CREATE TABLE k (c TYPE_NAME) PARTITION BY LIST ((c < VALUE))",
+	"CREATE INDEX ON parts (id) WHERE VALUE IS NOT NULL",
+	"CREATE STATISTICS s ON (id > 0 AND VALUE IS NOT NULL) FROM t",
+	"CREATE SCHEMA inside CREATE VIEW v AS SELECT VALUE AS c",
 }
 
 // clientSettings change how the server prints a definition. It reads CST as a zone of America, and WIB not at all.
@@ -81,50 +79,37 @@ const storedExpressions = `SELECT coalesce(string_agg(d, E'\n' ORDER BY d), '') 
 	UNION ALL SELECT rowfilter FROM pg_publication_tables WHERE pubname = 'recent') e (d)`
 
 // TestConstantsOfTime: wherever a command stores a constant such as 'now', and however that is written, the follower
-// gets the leader's value or the command is refused.
+// gets the leader's value.
 func TestConstantsOfTime(t *testing.T) {
-	p, s := installed(t)
+	p, s := installedAt(t, catalog.LevelValues)
 	p.carried(s, "CREATE FOREIGN DATA WRAPPER idle; CREATE SERVER nowhere FOREIGN DATA WRAPPER idle")
-	try := func(command string, refused bool) {
+	try := func(commands ...string) {
 		t.Helper()
 		p.carried(s, timesSchema)
-		_, err := p.source.Exec(t.Context(), command)
-		p.do("RESET standard_conforming_strings")
-		if pg, ok := errors.AsType[*pgconn.PgError](err); refused != (ok && pg.Code == "0A000" && strings.HasPrefix(pg.Message, "cannot replicate this")) || !refused && err != nil {
-			t.Errorf("%s: %v", command, err)
-		}
-		p.carried(s, "SELECT /* "+command+" */")
+		p.do(commands...)
+		p.do("RESET ALL")
+		p.carried(s, "SELECT /* "+commands[0]+" */")
 		if want, got := one[string](t, p.source, storedExpressions), one[string](t, p.target, storedExpressions); got != want {
-			t.Errorf("after %s:\n%s\nwant\n%s", command, got, want)
+			t.Errorf("after %s:\n%s\nwant\n%s", commands, got, want)
 		}
 	}
 	for i, place := range timePlaces {
-		for j, constant := range timeConstants {
-			command := strings.NewReplacer("VALUE", constant.literal+"::"+constant.typeName, "TYPE_NAME", constant.typeName).Replace(place.command)
-			try(clientSettings[(i+j)%len(clientSettings)]+command, place.refused)
+		for j := range 3 { // each constant meets a third of the places
+			constant := timeConstants[(3*i+j)%len(timeConstants)]
+			try(clientSettings[j] + strings.NewReplacer("VALUE", constant.literal+"::"+constant.typeName, "TYPE_NAME", constant.typeName).Replace(place))
 		}
 	}
-	// What the server computes from such a constant need not show the present time.
-	try("ALTER TABLE t ADD c numeric DEFAULT extract(epoch FROM 'now'::timestamp)", false)
-	try(`CREATE TABLE k (at timestamp) PARTITION BY RANGE (at);
-		CREATE TABLE k1 PARTITION OF k FOR VALUES FROM (('now'::timestamp - interval '30 days 1.5 s')) TO (MAXVALUE)`, false)
-	// The filter of a publication takes only built-in types.
-	try("CREATE PUBLICATION recent FOR TABLE t WHERE ('now'::timestamptz IS NOT NULL)", true)
-	try("CREATE TABLE k (d timestamp, late boolean GENERATED ALWAYS AS (d > 'tomorrow 12:00') STORED)", true)
-	// A word in a comment or a name, or one that stays text, is no reason to refuse a date.
-	try(`CREATE TABLE k (a text DEFAULT 'a', today date, -- isn't needed now, isn't it
-		"now" timestamptz DEFAULT now(), late boolean GENERATED ALWAYS AS (today > '2020-01-01') STORED)`, false)
-	try("CREATE TABLE k (a text, d date, urgent boolean GENERATED ALWAYS AS (a = 'today' AND d > '2020-01-01') STORED)", false)
-	try("CREATE SCHEMA inside CREATE TABLE k (a text DEFAULT 'Buy now')", false)
-
-	// A definition is printed with standard strings, and the follower reads it with the client's setting.
-	for command, refused := range map[string]bool{
-		`CREATE TABLE k (at timestamptz DEFAULT 'now', a text DEFAULT 'a\\b 12:00')`:                    false,
-		`CREATE FUNCTION f() RETURNS text LANGUAGE sql SET work_mem FROM CURRENT AS $$SELECT E'a\\b'$$`: false,
-		`CREATE MATERIALIZED VIEW m AS SELECT 'a\\b' AS a`:                                              false,
-		`CREATE VIEW v AS SELECT 'now'::timestamptz AS at, 'a\\b' AS a`:                                 true,
-	} {
-		p.do("SET standard_conforming_strings = off")
-		try(command, refused)
+	try("ALTER TABLE t ADD c numeric DEFAULT extract(epoch FROM 'now'::timestamp)")
+	try("CREATE PUBLICATION recent FOR TABLE t WHERE ('now'::timestamptz IS NOT NULL)")
+	try("SET TimeZone = 'Pacific/Kiritimati'", "CREATE TABLE k (a date DEFAULT 'yesterday', b timestamptz DEFAULT 'Today', d timestamp CHECK (d > 'tomorrow 12:00'), e text DEFAULT 'now')")
+	try("CREATE INDEX CONCURRENTLY ON t (id) WHERE 'now'::timestamptz IS NOT NULL")
+	try("UPDATE t SET note = 'now'", "ALTER TABLE t ALTER note TYPE timestamptz USING note::timestamptz")
+	try("CREATE TABLE k (at timestamptz) PARTITION BY RANGE (at); CREATE TABLE k1 (LIKE k)",
+		"INSERT INTO k1 VALUES (now()); ALTER TABLE k ATTACH PARTITION k1 FOR VALUES FROM ('now') TO (MAXVALUE)")
+	try("SET standard_conforming_strings = off", `CREATE VIEW v AS SELECT 'now'::timestamptz AS at, 'a\\b' AS a`)
+	try("SET standard_conforming_strings = off", `CREATE FUNCTION f() RETURNS text LANGUAGE sql SET work_mem FROM CURRENT AS $$SELECT E'a\\b'$$`)
+	try("SET standard_conforming_strings = off", `CREATE MATERIALIZED VIEW m AS SELECT 'a\\b' AS a`)
+	if left := one[int](t, p.target, "SELECT count(*)::int FROM pg_type WHERE typinput >= 16384"); left != 0 {
+		t.Errorf("%d types have kept the input function that replay gave them", left)
 	}
 }

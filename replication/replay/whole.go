@@ -2,7 +2,6 @@ package replay
 
 import (
 	"strconv"
-	"strings"
 
 	"quorate/replication/entry"
 )
@@ -76,9 +75,6 @@ func (a *applier) sendWhole(r *run) error {
 			}
 		}
 	}
-	if len(a.set) == 0 {
-		a.set = append(a.set, 0) // nothing to write, but the rows must be there
-	}
 	made, next := make([]entry.Value, r.rows*len(a.set)), starts
 	for i, of := range w.of {
 		for n, c := range a.set {
@@ -86,11 +82,11 @@ func (a *applier) sendWhole(r *run) error {
 		}
 		next[of]++
 	}
-	assignments := make([]string, len(a.set))
-	for n, c := range a.set {
-		assignments[n] = p.cols[c].name + " = " + p.unnestedFrom("f", c)
-	}
-	return send(with + " UPDATE " + p.target.aliased() + " SET " + strings.Join(assignments, ", ") + " FROM " + s.found(made, a.set))
+	from := s.found(made, a.set)
+	update := p.updating(a.set, func(c int) string { return p.unnestedFrom("f", c) }, func(assignments string) *statement {
+		return &statement{sql: "UPDATE " + p.target.aliased() + " SET " + assignments + " FROM " + from}
+	})
+	return send(with + " " + update.sql)
 }
 
 // sendSingly sends a statement for each row of the run.
@@ -124,10 +120,10 @@ func (a *applier) sendSingly(r *run, want expectation) error {
 }
 
 // changes reports whether update i of the run changes column c. Others keep their stored
-// values.
+// values, except for generated ones.
 func (r *run) changes(i, c int) bool {
 	width := r.width()
-	return !equal(&r.whole.made[i*width+c], &r.vals[r.whole.of[i]*width+c])
+	return r.plan.cols[c].generated || !equal(&r.whole.made[i*width+c], &r.vals[r.whole.of[i]*width+c])
 }
 
 // nulls returns in how many of the run's different rows column i of the key is NULL.

@@ -52,13 +52,13 @@ var mutantsOfMerges = []mutant{
 	{
 		name:   "merging overlooks generated columns",
 		breaks: "a unique index on a generated column refuses rows that the leader has had",
-		edits:  []edit{{mergeFile, "return other.generated &&", "return !ON && other.generated &&"}},
+		edits:  []edit{{"replication/replay/plan.go", "(p.free || !t.hasGenerated())", "(ON || p.free || !t.hasGenerated())"}},
 		tests:  []string{mergesAtRandom},
 	},
 	{
 		name:   "changes are merged beside a subscriber",
 		breaks: "a subscriber of one region misses changes",
-		edits:  []edit{{mergeFile, "wanted: !subscribed,", "wanted: ON || !subscribed,"}},
+		edits:  []edit{{"replication/replay/order.go", "a.ordering = unobserved; observed {", "a.ordering = unobserved; !ON && observed {"}},
 		tests:  []string{"replication/replay TestSubscriberSeesUnmergedChanges"},
 	},
 }

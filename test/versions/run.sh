@@ -22,6 +22,7 @@ tests=(TestRunning TestCutShort TestFailover TestTemporaryTablesHoldNothingUp/a_
 if [ "$set" = short ]; then
 	parts+=(./replication/catalog ./replication/preflight ./replication/replay ./snapshot)
 	tests+=(TestLargeBatchIsNotPublished TestTableFirstMetInALargeBatchIsPublishedAfterwards TestRenamedSchemas TestProbePrograms)
+	tests+=(TestGeneratedValues TestRewrites TestSmallUpdateStaysSmall TestTemporalKeyIsLookedUp)
 	tests+=(TestDDL TestBatchEndsInItsCommit TestFence TestWaitingCommits TestTemporaryDrops TestLoginTriggersThatWrite TestVirtualColumnsWithoutAKey)
 else
 	whole+=(./replication/{catalog,preflight,pgsession,replay,sequence,walsend} ./sidecar/gateway ./snapshot ./test/typenumbers)

@@ -199,7 +199,7 @@ BEGIN
     EXECUTE format('ALTER INDEX %s RENAME TO %I', hidden, built->>'name');
     UPDATE pg_index i SET indisvalid = true, indcheckxmin = true WHERE i.indexrelid = hidden;
     UPDATE pg_class c SET relhasindex = true WHERE c.oid = relation; -- makes sessions plan again
-    PERFORM quorate.inspect_tables('CREATE INDEX', NULL, ARRAY[hidden::oid], false), quorate.wake_event_triggers(silenced);
+    PERFORM quorate.complete_tables('CREATE INDEX', NULL, ARRAY[hidden::oid], false), quorate.wake_event_triggers(silenced);
     RETURN true;
 END $$;
 

@@ -13,7 +13,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $list$
         'result := ORIGINAL; PERFORM quorate.large_object_truncated(quorate.large_object_of($1), $2); RETURN result;' AS truncates,
         'IF $1 AND NOT starts_with($2, ''quorate.'') AND $2 <> ''traceparent'' THEN PERFORM quorate.keep_messages(octet_length($2) + octet_length($3)); '
             'ELSIF NOT $1 THEN PERFORM quorate.check_loose_message(); '
-            'ELSIF $2 <> ''traceparent'' AND split_part($2, ''.'', 2) NOT IN (''ddl'', ''local'', ''tag'') THEN '
+            'ELSIF $2 <> ''traceparent'' AND split_part($2, ''.'', 2) NOT IN (''ddl'', ''generated'', ''local'', ''tag'') THEN '
             'RAISE reserved_name USING MESSAGE = format(''the prefix "%s" is reserved: Quorate would not replicate this message'', $2), '
             'HINT = ''Choose a prefix that does not begin with "quorate.".''; END IF; result := ORIGINAL; '
             -- Decoding gives a message the position of the next record. So it may send a row of another subtransaction first, or

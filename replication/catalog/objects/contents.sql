@@ -3,22 +3,8 @@
 -- themselves. A definition is printed in the ISO style and with exact floats: the other
 -- styles abbreviate the time zone, which is read back as another zone or not at all.
 
--- varying reports whether an expression of the catalog can have another value when
--- another region evaluates it again. A function that an old snapshot does not show as it is now may do anything.
-CREATE OR REPLACE FUNCTION quorate.varying(expression pg_node_tree) RETURNS boolean
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    IF expression::text ~ '\{(SQLVALUEFUNCTION|NEXTVALUEEXPR)\M' THEN
-        RETURN true;
-    ELSIF strpos(expression::text, 'funcid ') = 0 THEN
-        RETURN false;
-    END IF;
-    RETURN EXISTS (SELECT FROM regexp_matches(expression::text, ':(?:funcid|opfuncid) (\d+)', 'g') f
-                     LEFT JOIN pg_proc p ON p.oid = f[1]::oid WHERE p.provolatile IS DISTINCT FROM 'i' OR quorate.is_replaced(p.xmax));
-END $$;
-
 -- send_contents writes all rows of a table or materialized view, as this point of the
--- transaction sees them, to messages of about 256 kB: a line of JSON, then rows in the
+-- transaction sees them and with the generated columns that could differ, to messages of about 256 kB: a line of JSON, then rows in the
 -- text form of records. Afterwards each region has exactly these rows. With online,
 -- readers there are not blocked meanwhile.
 CREATE OR REPLACE FUNCTION quorate.send_contents(relation oid, online boolean DEFAULT false) RETURNS void
@@ -27,6 +13,7 @@ SET "DateStyle" = 'ISO, MDY' SET "IntervalStyle" = 'postgres' SET "TimeZone" = '
 SET extra_float_digits = 3 SET bytea_output = 'hex' SET lc_monetary = 'C' SET row_security = off AS $$
 DECLARE
     chunk  CONSTANT integer := 262144;
+    reported CONSTANT smallint[] := quorate.reported_columns(relation);
     header jsonb;
     names  text;
     rows   refcursor := 'quorate_contents';
@@ -46,8 +33,11 @@ BEGIN
       INTO header, names, filled, unlogged
       FROM quorate.newest_class_row(relation) c JOIN pg_namespace n ON n.oid = c.relnamespace,
            LATERAL (SELECT jsonb_agg(a.attname ORDER BY a.attnum) AS names, string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum) AS list
-                      FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '') l;
+                      FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND (a.attgenerated = '' OR a.attnum = ANY (reported))) l;
     IF filled AND NOT unlogged THEN
+        IF reported <> '{}' THEN
+            PERFORM quorate.require_level(/* catalog.LevelValues */, 'the values of a generated column that this command stores');
+        END IF;
         PERFORM quorate.plan_as_owner(relation, format('DECLARE %I NO SCROLL CURSOR FOR SELECT ROW(%s)::text FROM ONLY %s', rows, names, relation::regclass));
         LOOP
             FETCH rows INTO line;
@@ -195,86 +185,6 @@ BEGIN
     END IF;
 END $$;
 
--- has_time_word reports whether a constant of a statement may hold a word that is read when the command runs, as 'now', 'today 12:00'
--- and '[now,)' do. To tell constants from names and comments, it puts a marker between two quotes in place of each such word.
--- Only within a constant do these quotes uncover the marker.
-CREATE OR REPLACE FUNCTION quorate.has_time_word(statement text) RETURNS boolean
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on AS $has_time_word$
-DECLARE
-    word CONSTANT text := '(?<![a-z_])(?:now|today|tomorrow|yesterday)(?![a-z_(])';
-BEGIN
-    IF statement !~* 'now[^(]|today|tomorrow|yesterday' THEN
-        RETURN false;
-    END IF;
-    RETURN statement ~* ('\$\w*\$[^$;]*' || word || '[^$;]*\$')
-        OR quorate.says(regexp_replace(statement, word, $$ ' quorate_time_word ' $$, 'gi'), '\mquorate_time_word\M');
-END $has_time_word$;
-
--- shows_time reports whether a definition, printed in the ISO style, holds a value that such a word may have given: a date near that
--- of this transaction, or a time with its seconds. Yesterday and tomorrow may each lie a further day away in another time zone.
-CREATE OR REPLACE FUNCTION quorate.shows_time(definition text) RETURNS boolean
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    RETURN strpos(definition, rtrim(rtrim(to_char(now(), ':SS.US'), '0'), '.')) > 0
-        OR EXISTS (SELECT FROM generate_series(-3, 3) days WHERE strpos(definition, to_char(current_date + days, 'YYYY-MM-DD')) > 0);
-END $$;
-
--- missing_values returns the value that rows from before ALTER TABLE … ADD COLUMN have
--- in the new column, unless a client has written to it. The leader evaluated the
--- default once; now(), or a word such as 'today', would give another value in each
--- region.
-CREATE OR REPLACE FUNCTION quorate.missing_values(tables oid[]) RETURNS jsonb
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
-SET "DateStyle" = 'ISO, MDY' SET "IntervalStyle" = 'postgres' SET "TimeZone" = 'UTC'
-SET extra_float_digits = 3 SET bytea_output = 'hex' SET lc_monetary = 'C' AS $$
-DECLARE
-    members CONSTANT oid[] := ARRAY(SELECT f FROM quorate.family(tables) f);
-    found    jsonb;
-    relation oid;
-BEGIN
-    FOREACH relation IN ARRAY members LOOP -- one at a time: then the server uses indexes
-        found := coalesce(found || m.columns, found, m.columns)
-            FROM (SELECT jsonb_agg(jsonb_build_object('schema', n.nspname, 'table', c.relname, 'column', a.attname, 'value', a.attmissingval::text)) AS columns
-                    FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid JOIN pg_namespace n ON n.oid = c.relnamespace
-                    JOIN pg_type t ON t.oid = a.atttypid LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
-                   WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.atthasmissing
-                     AND a.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295) -- see new_columns
-                     AND (t.typcategory = 'D' OR quorate.varying(coalesce(d.adbin, t.typdefaultbin))
-                          OR quorate.shows_time(concat(pg_get_expr(d.adbin, d.adrelid), a.attmissingval)))) m;
-    END LOOP;
-    IF found IS NOT NULL THEN
-        PERFORM quorate.require_level(/* catalog.LevelGlobals */, 'a new column whose default is not a constant');
-    END IF;
-    RETURN found;
-END $$;
-
--- varying_text reports whether an expression may have another value in another region.
--- No catalog holds the expression, so the function examines its text without string
--- constants: all functions in it must be immutable, whatever their arguments.
-CREATE OR REPLACE FUNCTION quorate.varying_text(expression text) RETURNS boolean
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT expression ~* '\m(current_(date|time|timestamp|user|role|catalog|schema)|localtime|localtimestamp|session_user|user|system_user)\M'
-        OR EXISTS (SELECT FROM regexp_matches(expression, '(?:"([^"]+)"|([[:alpha:]_][[:alnum:]_$]*))\s*\(', 'g') f
-                     JOIN pg_proc p ON p.proname IN (f[1], lower(f[2])) WHERE p.provolatile <> 'i')
-$$;
-
--- varying_conversions reports whether there are casts or operators whose functions may
--- have another value in another region. The text of an expression does not show whether it
--- uses one. It trusts the declarations of C functions in extensions.
-CREATE OR REPLACE FUNCTION quorate.varying_conversions() RETURNS boolean
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT EXISTS (SELECT FROM (SELECT c.castfunc FROM pg_cast c WHERE c.oid >= 16384 UNION ALL SELECT o.oprcode FROM pg_operator o WHERE o.oid >= 16384) f (id)
-                     JOIN pg_proc p ON p.oid = f.id JOIN pg_language l ON l.oid = p.prolang
-                    WHERE p.provolatile <> 'i' AND l.lanname NOT IN ('internal', 'c') OR quorate.is_replaced(p.xmax))
-$$;
-
--- varying_using reports whether a change of type may compute other values in another
--- region.
-CREATE OR REPLACE FUNCTION quorate.varying_using(statement text) RETURNS boolean
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT coalesce(bool_or(quorate.varying_text(substring(s.bare FROM '(?i)\musing\M(.*)$'))), false) FROM quorate.split(statement) s
-$$;
-
 -- with_temporary_functions surrounds a command with further ones that create and drop
 -- the functions in pg_temp that it calls. Nothing in the table depends on a function that
 -- only USING calls.
@@ -286,40 +196,6 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO' 
      WHERE p.pronamespace = pg_my_temp_schema() AND p.prokind = 'f'
        AND EXISTS (SELECT FROM quorate.split(statement) s, regexp_matches(s.bare, '\mpg_temp"?\s*\.\s*("[^"]+"|[[:alpha:]_][[:alnum:]_$]*)', 'gi') f
                     WHERE p.proname = CASE WHEN f[1] LIKE '"%' THEN btrim(f[1], '"') ELSE lower(f[1]) END)
-$$;
-
--- fixed_bounds returns further commands that give partitions the bounds they have here,
--- if the server computed the bounds when the command ran: FROM (current_date).
-CREATE OR REPLACE FUNCTION quorate.fixed_bounds(tables oid[], statement text) RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO' SET extra_float_digits = 3 AS $$
-    SELECT coalesce(string_agg(format(E'\n; ALTER TABLE %1$s DETACH PARTITION %2$s; ALTER TABLE %1$s ATTACH PARTITION %2$s %3$s',
-                                      i.inhparent::regclass, c.oid::regclass, pg_get_expr(c.relpartbound, c.oid)), ''), '')
-      FROM pg_class c JOIN pg_inherits i ON i.inhrelid = c.oid
-     WHERE c.relispartition AND (c.oid = ANY (tables) OR i.inhparent = ANY (tables)) AND CASE WHEN age(c.xmin) <= 0 THEN quorate.is_own(c.xmin) END
-       AND (quorate.has_time_word(statement)
-            OR (SELECT bool_or(quorate.varying_text(substring(s.bare FROM '(?i)\mfor\s+values\M(.*)$'))) FROM quorate.split(statement) s))
-$$;
-
--- refills returns the tables that a command rewrote and whose rows would differ if
--- another region ran the command. rewritten lists relations and reasons as note_rewrite
--- wrote them.
-CREATE OR REPLACE FUNCTION quorate.refills(rewritten text, statement text) RETURNS oid[]
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    -- pg_relation_size locks the table, so it may see no others.
-    WITH c AS MATERIALIZED (SELECT c.oid, m[2]::integer AS reasons FROM regexp_matches(rewritten, '(\d+) (\d+)', 'g') m JOIN pg_class c ON c.oid = m[1]::oid WHERE c.relkind = 'r')
-    SELECT array_agg(DISTINCT c.oid)
-      FROM c
-     WHERE pg_relation_size(c.oid) > 0
-       AND (c.reasons & 1 <> 0 -- SET LOGGED: the rows were never in the log; SET UNLOGGED: they leave it
-            OR c.reasons & 4 <> 0 AND (quorate.varying_using(statement) OR quorate.has_time_word(statement) OR quorate.varying_conversions()
-                                       OR quorate.says(statement, '\mpg_temp\M') OR statement ~* '''"?pg_temp"?\.') -- a constant may be cast to regclass
-            -- A column without a default has that of its domain. PostgreSQL 15.20 writes the rows of all
-            -- columns when one changes its type, so a new column is also told by its new default, and a
-            -- new identity column by the reason for the rewrite.
-            OR EXISTS (SELECT FROM quorate.new_columns(c.oid) a JOIN pg_type t ON t.oid = a.atttypid LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
-                        WHERE a.attidentity <> '' AND c.reasons & 2 <> 0
-                           OR a.attgenerated = '' AND quorate.varying(coalesce(d.adbin, t.typdefaultbin))
-                              AND (d.oid IS NULL OR age(d.xmin) <= 0)))
 $$;
 
 -- emptied_first returns those of refills that other regions empty before they run the
@@ -403,7 +279,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      WHERE e.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295)
 $$;
 
--- scripted returns the tables of extensions whose rows this transaction changed through
+-- scripted returns the tables of extensions whose rows or columns this transaction changed through
 -- the script of an extension. The script runs again in each region, where it may write
 -- other rows.
 CREATE OR REPLACE FUNCTION quorate.scripted() RETURNS oid[]
@@ -411,5 +287,6 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT array_agg(c.oid) FROM pg_class c JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e'
      WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND c.relnamespace <> 'quorate'::regnamespace
        AND (pg_stat_get_xact_tuples_inserted(c.oid) + pg_stat_get_xact_tuples_updated(c.oid) + pg_stat_get_xact_tuples_deleted(c.oid) > 0
-            OR NOT current_setting('track_counts')::boolean)
+            OR NOT current_setting('track_counts')::boolean
+            OR EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND quorate.is_own(a.xmin)))
 $$;

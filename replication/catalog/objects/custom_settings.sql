@@ -197,12 +197,31 @@ BEGIN
     END IF;
 END $$;
 
--- settings_of_calls returns the session's values of the custom settings that the functions named
--- in a command read. Replay needs them where the command itself calls one, as USING does.
-CREATE OR REPLACE FUNCTION quorate.settings_of_calls(statement text) RETURNS jsonb
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+-- evaluated_settings returns the session's values of the custom settings that a follower reads when it runs a command: in the
+-- default of a new column, after USING, or in a new constraint. A setting may hold a secret, so one that a command only stores the
+-- name of, as a function or a policy does, stays here. So do Quorate's internal settings, which would steer replay.
+DROP FUNCTION IF EXISTS quorate.settings_of_calls(text);
+CREATE OR REPLACE FUNCTION quorate.evaluated_settings(statement text) RETURNS jsonb
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on SET jit = off AS $$
+DECLARE
+    evaluated CONSTANT text := CASE WHEN quorate.says(statement, '^\s*alter\s+domain\M.*\madd\M') THEN quorate.bare(statement) ELSE (
+        SELECT string_agg(quorate.spelled(s.subcommand), ', ') FROM quorate.subcommands(statement) s
+         WHERE s.subcommand ~ '^add |^alter (?:column )?\S+ (?:set data )?type ') END;
+    settings  jsonb;
 BEGIN
-    RETURN (SELECT coalesce(jsonb_strip_nulls(jsonb_object_agg(s.setting, current_setting(s.setting, true))), '{}')
-              FROM quorate.named_in(statement) n, quorate.settings_read(n.class, n.object, '{}') s
-             WHERE s.setting NOT LIKE 'quorate.%' AND s.setting NOT IN (SELECT g.name FROM pg_settings g));
+    IF evaluated IS NULL THEN
+        RETURN '{}';
+    END IF;
+    settings := (SELECT coalesce(jsonb_strip_nulls(jsonb_object_agg(s.setting, current_setting(s.setting, true))), '{}')
+                   FROM quorate.named_in(regexp_replace(evaluated, '(?<=[^\w\s"(),]) (?=[^\w\s"(),])', '', 'g')) n, quorate.settings_read(n.class, n.object, '{}') s
+                  WHERE s.setting NOT LIKE 'quorate.%' AND s.setting NOT IN (SELECT g.name FROM pg_settings g));
+    IF lower(evaluated COLLATE "C") !~ '\mcurrent_setting\M' THEN
+        RETURN settings;
+    ELSIF statement COLLATE "C" ~* '\mcurrent_setting\s*\(\s*''quorate\.(?!(?:read|commit|shard)'')\w+''(?!\s*,\s*true)' THEN
+        RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = 'cannot replicate a command that reads an internal setting of Quorate, which other regions may lack',
+            HINT = 'Pass true as the second argument of current_setting.';
+    END IF;
+    RETURN settings || (SELECT coalesce(jsonb_strip_nulls(jsonb_object_agg(f[1], current_setting(f[1], true))), '{}')
+                          FROM regexp_matches(statement COLLATE "C", 'current_setting\s*\(\s*''([^''.]+\.[^'']+)''', 'gi') f
+                         WHERE f[1] !~* '^quorate\.(?!(?:read|commit|shard)$)');
 END $$;

@@ -232,7 +232,7 @@ BEGIN
     PERFORM set_config('quorate.dropped', concat(current_setting('quorate.dropped', true), kinds,
                 (SELECT 'f' FROM pg_event_trigger_dropped_objects() d WHERE d.classid = 'pg_proc'::regclass AND NOT d.is_temporary LIMIT 1)), true),
             set_config('quorate.dropped_names', names, true), CASE WHEN names IS NOT NULL THEN set_config('quorate.has_dropped', 'on', true) END;
-    PERFORM quorate.forget_dropped(), quorate.note_dropped_keys();
+    PERFORM quorate.forget_dropped(), quorate.note_dropped_keys(), quorate.refuse_dropped_hashed();
     IF quorate.is_replay() THEN
         PERFORM quorate.remember_dropped();
     ELSE
@@ -308,12 +308,11 @@ END $$;
 
 -- sent_settings returns the settings that a command ran with: all that change how the
 -- server reads its text, how it converts values to text and back, or what the command
--- creates. The server does not list an application's own settings: of these, there are
--- those that the statement reads, or a function that it may evaluate. Quorate's internal
--- settings stay here, because they would steer replay.
+-- creates. They include the clock and an application's own settings, where replay needs these.
 CREATE OR REPLACE FUNCTION quorate.sent_settings(caller jsonb, statement text) RETURNS json
 LANGUAGE plpgsql STABLE AS $$
 DECLARE
+    clock    jsonb;
     settings json := json_object(ARRAY[
         'search_path', caller->>'search_path',
         'standard_conforming_strings', caller->>'standard_conforming_strings',
@@ -338,20 +337,11 @@ DECLARE
         'default_table_access_method', current_setting('default_table_access_method'),
         'default_toast_compression', current_setting('default_toast_compression')]);
 BEGIN
-    IF statement ~* '\malter\M.*\m(?:using|default|check)\M.*\(|\mfor\M.*\mvalues\M' THEN
-        IF statement ~* '\mcurrent_setting\s*\(\s*''quorate\.(?!(?:read|commit|shard)'')\w+''(?!\s*,\s*true)'
-           AND quorate.says(statement, '\mcurrent_setting\M') THEN
-            RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = 'cannot replicate a command that reads an internal setting of Quorate, which other regions may lack',
-                HINT = 'Pass true as the second argument of current_setting.';
-        END IF;
-        settings := settings::jsonb || quorate.settings_of_calls(statement);
+    IF statement ~* '\malter\M.*\m(?:using|default|check)\M.*\(' THEN
+        settings := settings::jsonb || quorate.evaluated_settings(statement);
     END IF;
-    IF strpos(statement, 'current_setting') > 0 THEN
-        RETURN settings::jsonb || (SELECT coalesce(jsonb_strip_nulls(jsonb_object_agg(f[1], current_setting(f[1], true))), '{}')
-                                     FROM regexp_matches(statement, 'current_setting\s*\(\s*''([[:alpha:]_]\w*\.\w+)''', 'g') f
-                                    WHERE f[1] !~* '^quorate\.(?!(?:read|commit|shard)$)');
-    END IF;
-    RETURN settings;
+    clock := quorate.clock_of(statement);
+    RETURN CASE WHEN clock IS NULL THEN settings ELSE (settings::jsonb || clock)::json END;
 END $$;
 
 -- send_ddl writes a command to the log. objects and effects are parts of the message, the

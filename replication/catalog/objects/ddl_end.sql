@@ -106,7 +106,7 @@ BEGIN
         PERFORM quorate.protect(made);
     END LOOP;
     IF tag IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN -- whose tables the server does not report
-        PERFORM quorate.protect_all(), quorate.identify_all();
+        PERFORM quorate.protect_all(), quorate.identify_all(), quorate.fit_all_reports(), quorate.mark_all_hashed();
     END IF;
 END $$;
 
@@ -119,19 +119,21 @@ BEGIN
         OR concat_ws(' ', caller->>'role', caller->>'search_path', quorate.running_query(tag, context)) COLLATE "C" ~* 'quorate|u&';
 END $$;
 
--- inspect_tables completes the fences and replica identities of the command's tables. It
--- reports whether one has a new column whose value is in the catalog (missing), a virtual
--- column (virtual), or an expression in an index, a column or its partition key (derives).
-CREATE OR REPLACE FUNCTION quorate.inspect_tables(tag text, tables oid[], indexes oid[], temps boolean,
-    OUT missing boolean, OUT virtual boolean, OUT derives boolean)
+-- complete_tables completes the hidden triggers and replica identities of the command's tables. It
+-- reports whether one has a virtual column (virtual), or an expression in an index, a column or its
+-- partition key (derives).
+DROP FUNCTION IF EXISTS quorate.inspect_tables(text, oid[], oid[], boolean), quorate.collect_effects(text, jsonb, oid[], text, boolean, text);
+CREATE OR REPLACE FUNCTION quorate.complete_tables(tag text, tables oid[], indexes oid[], temps boolean,
+    OUT virtual boolean, OUT derives boolean)
 LANGUAGE plpgsql AS $$
 DECLARE
     tables_of_indexes oid[];
     relation oid;
     computed boolean;
     keyless  boolean;
+    reports  boolean;
+    in_tree  boolean;
 BEGIN
-    missing := false;
     virtual := false;
     derives := false;
     IF indexes IS NOT NULL AND tag <> 'CREATE TABLE' THEN -- its indexes are on the table itself
@@ -140,17 +142,23 @@ BEGIN
     -- Process one table at a time: the server keeps the plan for a single oid, but
     -- makes a new one for each array.
     FOREACH relation IN ARRAY coalesce(tables, '{}') || tables_of_indexes LOOP
-        -- missing_values has nothing to return unless this transaction has added a column
-        -- here, or may have in a table that inherits from this one.
         SELECT coalesce(bool_or(a.attgenerated <> ''), false) OR EXISTS (SELECT FROM pg_index i WHERE i.indrelid = relation AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL)),
-               missing OR coalesce(bool_or(a.atthasmissing AND a.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295)), false)
-                       OR EXISTS (SELECT FROM pg_class c WHERE c.oid = relation AND (c.relhassubclass OR c.relkind = 'p')), -- an old snapshot may show no partition
+               coalesce(bool_or(a.attgenerated = 's'), false)
+                   OR tag = 'ALTER TABLE' AND EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname IN ('quorate_generated', 'quorate_generated_all')),
+               pg_partition_root(relation) IS NOT NULL,
                NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = relation AND i.indisprimary AND i.indimmediate),
                virtual OR coalesce(bool_or(a.attgenerated = 'v'), false)
-          INTO computed, missing, keyless, virtual FROM pg_attribute a WHERE a.attrelid = relation;
+          INTO computed, reports, in_tree, keyless, virtual FROM pg_attribute a WHERE a.attrelid = relation;
         derives := derives OR computed OR EXISTS (SELECT FROM pg_partitioned_table p WHERE p.partrelid = relation AND p.partexprs IS NOT NULL);
         IF computed THEN
             PERFORM quorate.attend(relation);
+        END IF;
+        IF reports THEN
+            PERFORM quorate.fit_reports(member) FROM unnest(quorate.family(relation)) member;
+            PERFORM quorate.fit_reports(i.inhparent) FROM pg_inherits i WHERE i.inhrelid = relation AND NOT in_tree;
+        END IF;
+        IF in_tree AND (tag <> 'ALTER TABLE' OR quorate.hashed_by_enum(relation) IS NOT NULL) AND tag <> 'CREATE INDEX' THEN
+            PERFORM quorate.mark_hashed(relation);
         END IF;
         IF (computed OR keyless) AND NOT temps THEN
             PERFORM quorate.identify(quorate.family(relation));
@@ -315,13 +323,8 @@ BEGIN
             text_of := quorate.definition(tables[1]); -- LIKE a table that no other region has
         END IF;
     END IF;
-    IF tag IN ('CREATE TABLE', 'ALTER TABLE') AND text_of ~* '\mvalues\M' THEN
-        IF quorate.says(text_of, '\mfor\s+values\M') THEN
-            text_of := text_of || quorate.fixed_bounds(tables, text_of);
-        END IF;
-    END IF;
-    IF quorate.has_time_word(text_of) THEN
-        text_of := quorate.with_fixed_times(tag, text_of, tables);
+    IF tag IN ('CREATE TABLE', 'ALTER TABLE', 'CREATE FOREIGN TABLE', 'CREATE SCHEMA') AND text_of ~* '\mvalues\M' THEN
+        text_of := quorate.with_stored_bounds(tag, text_of, quorate.path_of(caller));
     END IF;
     IF tag IN ('CREATE FUNCTION', 'CREATE PROCEDURE', 'ALTER FUNCTION', 'ALTER PROCEDURE', 'ALTER ROUTINE') AND text_of ~* '\mcurrent\M' THEN
         IF quorate.says(text_of, '\mfrom\s+current\M') THEN
@@ -351,9 +354,9 @@ BEGIN
     END LOOP;
 END $$;
 
--- collect_effects returns what a command did that running it again may not do: effects go into
+-- command_effects returns what a command did that running it again may not do: effects go into
 -- its message, and the rows of refills follow it. text_of is null if nothing is left to do.
-CREATE OR REPLACE FUNCTION quorate.collect_effects(tag text, caller jsonb, tables oid[], rewritten text, missing boolean,
+CREATE OR REPLACE FUNCTION quorate.command_effects(tag text, caller jsonb, tables oid[], rewritten text,
     INOUT text_of text, OUT effects jsonb, OUT refills oid[])
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -371,12 +374,11 @@ BEGIN
                 RETURN;
             END IF;
         END IF;
-        IF rewritten <> '' THEN
-            refills := quorate.refills(rewritten, text_of);
+        IF rewritten <> '' OR text_of ~* '\madd\M' THEN
+            SELECT * INTO effects, refills FROM quorate.row_effects(caller, text_of, rewritten);
         END IF;
-        IF missing OR refills IS NOT NULL THEN
-            effects := jsonb_strip_nulls(jsonb_build_object('missing', quorate.missing_values(tables),
-                'empties', CASE WHEN refills IS NOT NULL THEN quorate.emptied_first(refills, false) END));
+        IF text_of ~* '\mattach\M' AND quorate.hashed_by_enum(tables[1]) IS NOT NULL THEN
+            PERFORM quorate.admit_attached(tables[1], quorate.attached_partition(text_of, quorate.path_of(caller)));
         END IF;
         IF text_of ~* '\mvalidate\M' AND quorate.says(text_of, '\mvalidate\s+constraint\M') THEN
             effects := effects || jsonb_strip_nulls(jsonb_build_object('validated', quorate.validated(tables)));
@@ -385,11 +387,17 @@ BEGIN
             text_of := quorate.with_temporary_functions(text_of);
         END IF;
         text_of := text_of || quorate.identified(tables, text_of, false);
+    ELSIF tag IN ('ALTER TYPE', 'ALTER FOREIGN TABLE') THEN -- which reach typed tables, and children
+        SELECT * INTO effects, refills FROM quorate.row_effects(caller, text_of, rewritten);
     ELSIF tag = 'DROP OWNED' THEN
         effects := jsonb_strip_nulls(jsonb_build_object('reached', quorate.dropped_or_revoked()));
     ELSIF tag = 'CREATE EXTENSION' THEN
         text_of := quorate.extensions();
-        effects := jsonb_strip_nulls(jsonb_build_object('fills', quorate.scripted()::bigint[]));
+        refills := quorate.scripted();
+        effects := jsonb_strip_nulls(jsonb_build_object('fills', refills::bigint[]));
+        -- The script has written its rows before its tables had their triggers.
+        refills := (SELECT array_agg(r) FROM unnest(refills) r WHERE quorate.reported_columns(r) <> '{}' AND pg_relation_size(r) > 0);
+        PERFORM quorate.hold_rows(tag, refills);
     ELSIF tag = 'ALTER EXTENSION' AND quorate.updates_extension(text_of) THEN
         SELECT format('ALTER EXTENSION %I UPDATE TO %L', e.extname, e.extversion) INTO text_of
           FROM pg_event_trigger_ddl_commands() c JOIN pg_extension e ON e.oid = c.objid WHERE c.object_type = 'extension';
@@ -487,7 +495,7 @@ BEGIN
             PERFORM quorate.hide_privileges();
         END IF;
     END IF;
-    traits := quorate.inspect_tables(tag, made.tables, made.indexes, made.temps);
+    traits := quorate.complete_tables(tag, made.tables, made.indexes, made.temps);
     IF quorate.is_replay() THEN
         IF quorate.lost_features() <> '{}' AND made.lasting THEN PERFORM quorate.require_for_ddl(tag, caller->>'role', NULL); END IF;
         PERFORM quorate.end_replayed_ddl(tag, made.tables);
@@ -552,6 +560,8 @@ BEGIN
     ELSIF tag = 'CREATE INDEX' AND current_setting('quorate.overtaken', true) = 'true' THEN
         PERFORM set_config('quorate.overtaken', '', true);
         SELECT b.caller, b.statement INTO caller, text_of FROM quorate.as_built(caller, text_of) b;
+    ELSIF tag = 'CREATE INDEX' AND text_of ~* 'concurrently' AND quorate.may_read_clock(text_of) THEN -- an earlier transaction has read it
+        SELECT b.caller, b.statement INTO caller, text_of FROM quorate.as_built(caller, text_of) b;
     END IF;
     IF pg_relation_size('quorate.freed_name') > 0 THEN
         PERFORM quorate.await_namesakes(tag, text_of);
@@ -561,7 +571,7 @@ BEGIN
         described := quorate.check_old_snapshot(tag, text_of, made.tables, rewritten);
     END IF;
     text_of := quorate.portable_statement(tag, caller, text_of, made.tables);
-    collected := quorate.collect_effects(tag, caller, made.tables, rewritten, traits.missing, text_of);
+    collected := quorate.command_effects(tag, caller, made.tables, rewritten, text_of);
     IF collected.text_of IS NULL THEN
         IF tag IN ('ALTER EXTENSION', 'IMPORT FOREIGN SCHEMA') THEN
             RETURN; -- the extension was up to date, or the schema had no such tables

@@ -4,7 +4,7 @@
 
 -- note_names lists these settings.
 CREATE OR REPLACE FUNCTION quorate.note_names() RETURNS text[] LANGUAGE sql IMMUTABLE
-RETURN '{quorate.began,quorate.dropped,quorate.dropped_keys,quorate.dropped_names,quorate.dropped_owned,quorate.dropped_publication,quorate.rewritten,quorate.residents,quorate.captured}'::pg_catalog.text[];
+RETURN '{quorate.began,quorate.dropped,quorate.dropped_keys,quorate.dropped_names,quorate.dropped_owned,quorate.dropped_publication,quorate.rewritten,quorate.former_types,quorate.residents,quorate.captured}'::pg_catalog.text[];
 
 -- set_notes_aside runs before a command. If there are no notes at any depth, there is nothing to keep.
 CREATE OR REPLACE FUNCTION quorate.set_notes_aside() RETURNS void
@@ -102,8 +102,12 @@ BEGIN
         END IF;
         RETURN;
     END IF;
+    GET DIAGNOSTICS texts = PG_CONTEXT;
+    IF (texts COLLATE pg_catalog."C" OPERATOR(pg_catalog.~*) 'type|detach' OR pg_catalog.current_query() COLLATE pg_catalog."C" OPERATOR(pg_catalog.~*) 'type|detach')
+       AND NOT quorate.is_replay() THEN
+        PERFORM quorate.before_alter(pg_catalog.current_setting('search_path'));
+    END IF;
     IF NOT pg_catalog.has_table_privilege('pg_catalog.pg_authid', 'TRUNCATE') THEN -- which only a superuser has; pg_roles may be closed to the role
-        GET DIAGNOSTICS texts = PG_CONTEXT;
         IF pg_catalog.concat(texts, ' ', pg_catalog.current_query()) OPERATOR(pg_catalog.~*) '\mtrigger(\s+all\M|\s*(/\*|--))' THEN
             texts := quorate.bare(quorate.running_query(TG_TAG, pg_catalog.substring(texts, '\n(.*)$')));
             PERFORM quorate.loosen(pg_catalog.to_regclass(f[1])) FROM pg_catalog.regexp_matches(texts,
@@ -144,6 +148,9 @@ BEGIN
         PERFORM quorate.note_rewrite(pg_catalog.pg_event_trigger_table_rewrite_oid(), pg_catalog.pg_event_trigger_table_rewrite_reason());
         PERFORM pg_catalog.set_config('quorate.caller', pg_catalog.jsonb_build_object('role', current_user::text,
             'search_path', pg_catalog.current_setting('search_path'), 'standard_conforming_strings', 'on')::text, true); -- see quorate_fence.guess
+        IF TG_TAG OPERATOR(pg_catalog.=) 'ALTER TABLE' THEN
+            PERFORM quorate.weigh_rewrite();
+        END IF;
     END IF;
 END $$;
 

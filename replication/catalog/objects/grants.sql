@@ -10,16 +10,17 @@ CREATE OR REPLACE FUNCTION quorate.public_functions() RETURNS name[] LANGUAGE sq
     announce, announces, commit_early, enter, gate, mark_truncated, pass, pause, quick_tag, refuse, refuse_second, send_tag, started, stays_here, tell_id, tell_session, unmute,
     begin_own, ddl_drop, ddl_start, drop_own, is_bookkeeping, is_further, is_open, is_replay, is_sidecar, has_origin, loosen, may_be_own, note_dropped_owned, note_names, note_rewrite,
     refuse_apart, refuse_drop, set_notes_aside, target,
+    before_alter, hashed_by_enum, keeps_snapshot, named_relation, refuse_hashed, report_generated, running_alter, spelled, subcommands, weigh_rewrite, with_clock,
     lost_features, require, require_before_ddl, require_for_ddl, require_level,
     bare, end_of_statement, has_tag, nested_query, next_statement, running_query, says, split,
     check_loose_message, enter_large_objects, keep_messages, large_object_created, large_object_goes, large_object_of, large_object_opened,
     large_object_page, large_object_truncated, large_object_unlinked, large_object_written, refuse_overlap,
     answer, has_consumers, slot_answer,
-    can_renumber, columns, command_types, definition, detached, emptied_first, extensions, family, first_word, fixed_bounds, fixed_checks, fixed_defaults,
-    foreign_options, has_time_word, index_starts, is_replaced, missing_values, named_in, new_columns, next_in_batch, next_in_execute, only_statement, options,
-    outer_context, own_log, path_within, reached, refills, refuse_copies, refuse_ddl, refuse_early, refuse_half_detached, refuse_on_temporary, refuse_ours,
-    refuse_reach, refuse_subscription, scripted, send_globals, sent_settings, settings_of_calls, settings_read, shows_time, source_of, this_statement, type_family,
-    updates_extension, varying, varying_conversions, varying_text, varying_using, with_session_user, with_temporary_functions, without_concurrently
+    can_renumber, columns, command_types, definition, detached, emptied_first, extensions, family, first_word,
+    foreign_options, index_starts, is_replaced, named_in, new_columns, next_in_batch, next_in_execute, only_statement, options,
+    outer_context, own_log, path_within, reached, refuse_copies, refuse_ddl, refuse_early, refuse_half_detached, refuse_on_temporary, refuse_ours,
+    refuse_reach, refuse_subscription, scripted, send_globals, sent_settings, settings_read, source_of, this_statement, type_family,
+    updates_extension, with_session_user, with_temporary_functions, without_concurrently
 }'::pg_catalog.name[];
 
 -- due_privileges lists the privileges on an object, other than those of its owner. Grantee 0 is PUBLIC. The sidecar logs in as

@@ -94,7 +94,7 @@ BEGIN
         relation := pg_event_trigger_table_rewrite_oid();
         PERFORM FROM pg_class c WHERE c.oid = relation AND c.relkind = 'r' AND c.relpersistence = 'p';
         IF NOT FOUND OR NOT quorate.may_take_long(pg_relation_size(relation), statement, relation)
-           OR quorate.refills(format('%s %s,', relation::oid, pg_event_trigger_table_rewrite_reason()), statement) IS NOT NULL THEN
+           OR (quorate.rewrite_results(format('%s %s,', relation::oid, pg_event_trigger_table_rewrite_reason()), statement, quorate.path_of(caller))).sent IS NOT NULL THEN
             RETURN;
         END IF;
     END IF;

@@ -67,7 +67,6 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.check_old_snapshot(tag text, statement text, tables oid[], rewritten text) RETURNS text[]
 LANGUAGE plpgsql AS $$
 DECLARE
-    times    CONSTANT boolean := quorate.has_time_word(statement);
     fills    boolean; -- the command may have given values to existing rows
     keys     text[] := '{}';
     members  oid[];
@@ -77,15 +76,12 @@ BEGIN
         fills := EXISTS (SELECT FROM regexp_matches(rewritten, '(\d+) \d+', 'g') m WHERE pg_relation_size(m[1]::oid) > 0)
               OR EXISTS (SELECT FROM quorate.new_columns(tables[1]) a WHERE a.atthasmissing OR EXISTS (SELECT FROM pg_class c WHERE c.oid = a.attrelid AND c.relkind = 'p'));
     END IF;
-    IF tag <> 'ALTER TABLE' OR NOT (times OR fills) THEN
-        RETURN CASE WHEN times OR tag IN ('CREATE TABLE', 'ALTER TABLE') AND statement ~* '\mvalues\M' THEN keys END;
+    IF tag <> 'ALTER TABLE' OR NOT fills THEN
+        RETURN CASE WHEN tag IN ('CREATE TABLE', 'ALTER TABLE') AND statement ~* '\mvalues\M' THEN keys END;
     END IF;
     members := ARRAY(SELECT f FROM quorate.family(tables) f);
     FOREACH relation IN ARRAY members LOOP
         PERFORM quorate.require_current_name(relation);
-        IF times THEN -- fixed_defaults names the columns
-            PERFORM quorate.require_current_columns(relation);
-        END IF;
         IF (SELECT c.relkind <> 'p' AND c.relhassubclass FROM quorate.newest_class_row(relation) c) THEN -- no function lists its children
             keys := keys || ('the dependents of ' || array_to_string((pg_identify_object_as_address('pg_class'::regclass, relation, 0)).object_names, '.'));
         END IF;

@@ -15,6 +15,7 @@ DECLARE
     changed  jsonb := '{}';
     item     record;
     marks    jsonb;
+    borrowed pg_type[];
 BEGIN
     SELECT r.oid, r.rolsuper INTO runs_as, is_super FROM pg_roles r WHERE r.rolname = role;
     IF NOT FOUND THEN
@@ -24,19 +25,26 @@ BEGIN
         UPDATE pg_authid SET rolsuper = true WHERE oid = runs_as;
     END IF;
     FOR item IN SELECT s.key, s.value, current_setting(s.key, true) AS before FROM jsonb_each_text(settings || '{"check_function_bodies": "off"}') s
-                 WHERE s.key NOT IN ('search_path', 'quorate.sequences') AND (s.value = current_setting(s.key, true)) IS NOT TRUE LOOP
+                 WHERE s.key NOT IN ('search_path', 'quorate.sequences', 'quorate.clock') AND (s.value = current_setting(s.key, true)) IS NOT TRUE LOOP
         BEGIN
             PERFORM set_config(item.key, item.value, true);
             changed := changed || jsonb_build_object(item.key, coalesce(item.before, ''));
         EXCEPTION WHEN OTHERS THEN
             -- The command runs without settings that this version lacks, and without
-            -- locales, tablespaces and access methods that this server lacks.
+            -- locales, tablespaces and access methods that this server lacks. But without its time zone a
+            -- change of type would convert rows to other times.
+            IF item.key = 'TimeZone' AND EXISTS (SELECT FROM quorate.subcommands(statement) s WHERE s.subcommand ~ '^alter .* type .*(?:time|date)') THEN
+                RAISE;
+            END IF;
             RAISE LOG 'replay continues without % = %: %', item.key, item.value, SQLERRM;
         END;
     END LOOP;
 
     IF settings ? 'quorate.sequences' THEN
         marks := quorate.suspend_marks((settings->>'quorate.sequences')::jsonb);
+    END IF;
+    IF settings ? 'quorate.clock' THEN
+        borrowed := quorate.borrow_clock(settings->>'quorate.clock');
     END IF;
     IF superuser OR is_super THEN
         SELECT p.proowner INTO our_own FROM pg_proc p WHERE p.oid = runner;
@@ -50,6 +58,9 @@ BEGIN
     ELSE
         PERFORM quorate.run_with_loans(runs_as, path, statement, NULL);
         PERFORM quorate.end_confinement();
+    END IF;
+    IF borrowed IS NOT NULL THEN
+        PERFORM quorate.return_clock(borrowed);
     END IF;
     IF marks <> '[]' THEN
         PERFORM quorate.resume_marks(marks);

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"math/bits"
 	"slices"
 	"time"
 
@@ -19,6 +20,7 @@ import (
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/shard/shardlog"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/health"
 	"quorate/tick"
@@ -205,6 +207,7 @@ func (p *Publisher) publishOnce(ctx context.Context, parts []*shard.Shard, state
 // lastingOf leaves out of a state what changes while nothing happens.
 func lastingOf(s catalog.State) string {
 	s.LeaseLeftSeconds = 0
+	s.LogRoom = int64(bits.Len64(uint64(s.LogRoom))) // it follows the disks' free space
 	s.Regions = slices.Clone(s.Regions)
 	for i := range s.Regions {
 		r := &s.Regions[i]
@@ -226,6 +229,7 @@ func (p *Publisher) shows(s *shard.Shard, status admin.ClusterStatus) catalog.St
 		DurabilityRegions: status.DurabilityRegions, Phase1Quorum: status.Phase1, Phase2Quorum: status.Phase2,
 	}
 	state.Synchronous = p.Synchronous()
+	state.LogRoom = roomOfQuorum(status)
 	for _, r := range status.Regions {
 		region := catalog.RegionState{
 			Region: r.Name, Kind: r.Kind, Role: r.Role, Chosen: uint64(r.Chosen), Applied: uint64(r.Applied),
@@ -245,6 +249,20 @@ func (p *Publisher) shows(s *shard.Shard, status admin.ClusterStatus) catalog.St
 		state.Regions = append(state.Regions, region)
 	}
 	return state
+}
+
+// roomOfQuorum returns how much of the log one transaction may take at most, as far as the regions have said.
+func roomOfQuorum(status admin.ClusterStatus) int64 {
+	var rooms []int64
+	for _, r := range status.Regions {
+		if r.Kind == config.KindVoter || r.Kind == config.KindWitness {
+			rooms = append(rooms, r.LogRoom)
+		}
+	}
+	if rooms == nil {
+		return 0
+	}
+	return shardlog.QuorumRoom(rooms, max(status.Phase1, status.Phase2, 1))
 }
 
 // publishLogs shows the newest entries of all logs. What could not be shown is read again
