@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
@@ -176,10 +177,20 @@ func (p *Part) replace(ctx context.Context, r *tableRows, wrong []Difference) (c
 		}
 	}
 	leaders := byKey(p.Each)
-	for _, d := range wrong {
-		if err := r.insert(ctx, types, leaders[id(d.Key)].Values); err != nil {
-			return false, fmt.Errorf("insert a row of %s: %w", p.Table, pgsession.RedactError(err))
+	var columns []string
+	if len(wrong) > 0 {
+		columns = slices.Collect(maps.Keys(leaders[id(wrong[0].Key)].Values))
+	}
+	err = r.withoutGeneration(ctx, columns, func() error {
+		for _, d := range wrong {
+			if err := r.insert(ctx, types, leaders[id(d.Key)].Values); err != nil {
+				return fmt.Errorf("insert a row of %s: %w", p.Table, pgsession.RedactError(err))
+			}
 		}
+		return nil
+	})
+	if err != nil {
+		return false, err
 	}
 	here, err := r.list(ctx, p, unlimited)
 	if err != nil {
@@ -190,6 +201,24 @@ func (p *Part) replace(ctx context.Context, r *tableRows, wrong []Difference) (c
 		return false, errOtherOrder
 	}
 	return len(left) == 0, nil
+}
+
+// withoutGeneration runs change with those of some columns made ordinary ones that are generated, so that they take the
+// leader's values. After an error, its work must be rolled back.
+func (r *tableRows) withoutGeneration(ctx context.Context, columns []string, change func() error) error {
+	var restore string
+	err := r.conn.QueryRow(ctx, `WITH taken AS (
+			UPDATE pg_attribute SET attgenerated = '' WHERE attrelid = ANY (quorate.family($1::text::regclass)) AND attgenerated = 's' AND attname::text = ANY ($2)
+			RETURNING format('UPDATE pg_attribute SET attgenerated = ''s'' WHERE attrelid = %s AND attnum = %s;', attrelid, attnum) AS back)
+		SELECT coalesce(string_agg(back, ''), '') FROM taken`, r.quoted(), columns).Scan(&restore)
+	if err != nil {
+		return fmt.Errorf("turn off the generated columns of %s: %w", r.Table, err)
+	}
+	if err := change(); err != nil || restore == "" {
+		return err
+	}
+	_, err = r.conn.PgConn().Exec(ctx, restore).ReadAll()
+	return err
 }
 
 // withoutTriggers runs change with those triggers and rules of the application turned off that fire in replay too.

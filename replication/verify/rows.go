@@ -147,10 +147,11 @@ func (r *tableRows) addValues(ctx context.Context, p *Part) error {
 	return nil
 }
 
-// columnTypes returns the types of the columns to write, by name.
+// columnTypes returns the types of the columns to write, by name. Stored generated ones are among them if all regions can take their values.
 func (r *tableRows) columnTypes(ctx context.Context) (map[string]string, error) {
 	rows, _ := r.conn.Query(ctx, `SELECT attname::text, format_type(atttypid, -1) FROM pg_attribute
-		WHERE attrelid = $1::text::regclass AND attnum > 0 AND NOT attisdropped AND attgenerated = ''`, r.quoted())
+		WHERE attrelid = $1::text::regclass AND attnum > 0 AND NOT attisdropped
+		  AND (attgenerated = '' OR attnum IN (SELECT number FROM quorate.replayed_columns($1::text::regclass)))`, r.quoted())
 	types := map[string]string{}
 	var name, typ string
 	_, err := pgx.ForEachRow(rows, []any{&name, &typ}, func() error { types[name] = typ; return nil })

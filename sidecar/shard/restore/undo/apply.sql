@@ -9,6 +9,7 @@ DECLARE
     all_columns text;    -- of row t
     stored text;         -- the columns that INSERT sets
     settable text;       -- those that UPDATE sets
+    generated int2[];    -- the stored generated ones
     updated bool;
     wrong bigint;
     examples text;
@@ -110,6 +111,18 @@ BEGIN
 
         rows_before := format(of_table, u.number, 'before', u.name);
         rows_after := format(of_table, u.number, 'after', u.name);
+        -- If the server would now compute other generated values than the rows had, these columns are ordinary ones for the moment.
+        SELECT array_agg(a.attnum), format('concat(ROW(%s)) <> concat(ROW(%s))', string_agg(format('r.%I', a.attname), ', '),
+               string_agg(format('(%s)::%s', pg_get_expr(d.adbin, d.adrelid), format_type(a.atttypid, a.atttypmod)), ', ')) INTO generated, statement
+          FROM pg_attribute a JOIN pg_attrdef d ON (d.adrelid, d.adnum) = (a.attrelid, a.attnum) WHERE a.attrelid = u.relation AND a.attgenerated = 's';
+        IF installed AND generated IS NOT NULL THEN -- other regions must be able to take them
+            generated := (SELECT array_agg(g.number) FROM quorate.replayed_columns(u.relation) g WHERE g.reported);
+        END IF;
+        IF generated IS NOT NULL THEN
+            EXECUTE format(as_owner, u.name, format(report, format('(SELECT r.*, %s::oid AS tableoid FROM %s) r WHERE %s', u.relation::oid, rows_before, statement)));
+            EXECUTE outcome INTO wrong, examples;
+            UPDATE pg_attribute SET attgenerated = '' WHERE attrelid = u.relation AND attnum = ANY (generated) AND wrong > 0;
+        END IF;
         SELECT string_agg(quote_ident(attname), ', '), string_agg(format('%I = r.%1$I', attname), ', ') FILTER (WHERE attidentity <> 'a') INTO stored, settable
           FROM pg_attribute WHERE attrelid = u.relation AND attnum > 0 AND NOT attisdropped AND attgenerated = '';
         SELECT string_agg(format('t.%I', attname), ', ' ORDER BY attnum) INTO all_columns FROM pg_attribute WHERE attrelid = u.relation AND attnum > 0 AND NOT attisdropped;
@@ -162,6 +175,7 @@ BEGIN
         END IF;
         EXECUTE format(as_owner, u.name, format('INSERT INTO %s %s OVERRIDING SYSTEM VALUE SELECT %s FROM (SELECT r.* FROM %s WHERE x.after IS NULL OR NOT %L) missing',
             u.name, '(' || stored || ')', stored, rows_before, updated));
+        UPDATE pg_attribute SET attgenerated = 's' WHERE attrelid = u.relation AND attnum = ANY (generated) AND attgenerated = '';
         EXECUTE usual_plans;
     END LOOP;
 

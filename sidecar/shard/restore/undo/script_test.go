@@ -202,6 +202,21 @@ func TestScriptRefuses(t *testing.T) {
 	}
 }
 
+// A row gets back the generated value that it had, although the function has other results by now.
+func TestScriptRestoresGeneratedValues(t *testing.T) {
+	d := newDatabase(t)
+	const tax = "CREATE OR REPLACE FUNCTION tax(int) RETURNS int LANGUAGE sql IMMUTABLE RETURN $1 + "
+	postgrestest.Exec(t, d.conn, tax+"16", "ALTER TABLE parent ADD total int GENERATED ALWAYS AS (tax(place)) STORED", "INSERT INTO parent (id, place) VALUES (1, 100), (2, 200)", tax+"19")
+	postgrestest.Exec(t, d.own, "UPDATE quorate.level SET level = "+fmt.Sprint(catalog.LevelValues))
+	want := d.rows()
+	script := d.script(func() { postgrestest.Exec(t, d.conn, "UPDATE parent SET place = 7 WHERE id = 1", "DELETE FROM parent WHERE id = 2") })
+	if out, err := d.run(script); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	d.wantRows("after the script", want)
+	postgrestest.Exec(t, d.conn, "INSERT INTO parent (id, place) VALUES (3, 300)", "DO $$ BEGIN ASSERT (SELECT total FROM parent WHERE id = 3) = 319; END $$")
+}
+
 // The script would find no difference in such a partition, and report success.
 func TestNoScriptForPartitionsByAnEnum(t *testing.T) {
 	d := newDatabase(t)
