@@ -120,10 +120,16 @@ func countCommits(ctx context.Context, dir, valgrind string, o options, report *
 	if err != nil {
 		return err
 	}
+	var viewed viewsWAL
 	if o.counts(regionsPart) {
-		err = c.count(ctx, report, o.verbose)
+		if err = c.count(ctx, report, o.verbose); err == nil {
+			viewed, err = c.countViews(ctx)
+		}
 	}
-	if err := errors.Join(err, c.stop(ctx)); err != nil || !o.counts(instructionsPart) {
+	if err = errors.Join(err, c.stop(ctx)); err == nil && viewed != nil {
+		err = reportViews(ctx, c.regions[1].DataDirs["postgres"], viewed, report)
+	}
+	if err != nil || !o.counts(instructionsPart) {
 		return err
 	}
 	return countInstructions(ctx, valgrind, c.regions[0].DataDirs["postgres"], c.database, report)
