@@ -180,7 +180,7 @@ BEGIN
         RAISE EXCEPTION USING ERRCODE = '54000',
             MESSAGE = format('cannot replicate this rewrite of %s: its rows need at least %s of the log, which has room for %s', named, pg_size_pretty(round(needed)), pg_size_pretty(room)),
             DETAIL = 'Other regions get the rows themselves, because they might compute other values.',
-            HINT = CASE reason & 1 WHEN 0 THEN 'If the command gives the same values in every region, run SET quorate.compute_rewrites = on first. The regions then compute them, '
+            HINT = CASE reason & 1 WHEN 0 THEN 'If the command gives the same values in every region, turn on the setting quorate.compute_rewrites for it. The regions then compute them, '
                        || 'and compare the table afterwards. Otherwise fill a new column in batches, or give the logs larger disks.'
                    ELSE 'Fill a logged table in batches, or give the logs larger disks.' END;
     END IF;

@@ -209,7 +209,9 @@ func TestScriptRestoresGeneratedValues(t *testing.T) {
 	postgrestest.Exec(t, d.conn, tax+"16", "ALTER TABLE parent ADD total int GENERATED ALWAYS AS (tax(place)) STORED", "INSERT INTO parent (id, place) VALUES (1, 100), (2, 200)", tax+"19")
 	postgrestest.Exec(t, d.own, "UPDATE quorate.level SET level = "+fmt.Sprint(catalog.LevelValues))
 	want := d.rows()
-	script := d.script(func() { postgrestest.Exec(t, d.conn, "UPDATE parent SET place = 7 WHERE id = 1", "DELETE FROM parent WHERE id = 2") })
+	script := d.script(func() {
+		postgrestest.Exec(t, d.conn, "UPDATE parent SET place = 7 WHERE id = 1", "DELETE FROM parent WHERE id = 2")
+	})
 	if out, err := d.run(script); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
