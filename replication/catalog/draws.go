@@ -59,7 +59,7 @@ func EndDraws(ctx context.Context, conn *pgx.Conn, of Schemas) (int, error) {
 	// Usually only replay has a transaction id here, which is quick to check.
 	var writers bool
 	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_stat_get_activity(NULL)
-		WHERE backend_xid IS NOT NULL AND pid <> pg_backend_pid() AND (`+ownname.Session+` AND usename = session_user) IS NOT TRUE)`).Scan(&writers)
+		WHERE backend_xid IS NOT NULL AND pid <> pg_backend_pid() AND (`+ownname.Session+` AND pg_get_userbyid(usesysid) = session_user) IS NOT TRUE)`).Scan(&writers)
 	if err != nil {
 		return 0, fail(err)
 	}
