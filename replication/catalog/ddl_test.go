@@ -110,6 +110,11 @@ func differences(a, b string) string {
 func replaysToTheSameSchema(t *testing.T, s *postgres.Server) {
 	own, client := leader(t, s, "from_here")
 	followerOwn := region(t, s, "to_there")
+	for _, conn := range []*pgx.Conn{own, followerOwn} {
+		if err := catalog.RaiseLevel(ctx(t), conn, catalog.LevelValues); err != nil {
+			t.Fatal(err)
+		}
+	}
 	postgrestest.Exec(t, own, "CREATE ROLE app", "GRANT CREATE ON DATABASE from_here TO app", "GRANT CREATE ON DATABASE to_there TO app")
 	replay := postgrestest.Connect(t, s, "to_there")
 	postgrestest.Exec(t, replay, "SELECT pg_replication_origin_create('quorate_main')", "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('quorate_main')",

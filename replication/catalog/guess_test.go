@@ -58,6 +58,7 @@ func TestGuesses(t *testing.T) {
 			{"ALTER TABLE large ADD note text", ""},
 			{"ALTER TABLE small ADD drawn serial", ""},
 			{"ALTER TABLE small ADD other int, ALTER drawn TYPE float USING random()", ""},
+			{"ALTER TABLE small ALTER id TYPE bigint USING slow(id)", ""},
 			{"DO $$ BEGIN CREATE INDEX ON small (slow(id)); END $$", ""},
 		} {
 			var guessed string
@@ -97,9 +98,9 @@ func TestGuesses(t *testing.T) {
 		}{
 			{"CREATE INDEX ON t (slow(id))", "", true},
 			{"CREATE INDEX ON t (slow(id))", "CREATE INDEX t_slow_idx ON public.t (n)", false},
-			{"CREATE INDEX ON t (slow(id)) WHERE at < 'now'", "", false},
-			{"ALTER TABLE t ALTER n TYPE bigint USING slow(n), ADD CHECK (n > 0)", "", true},
-			{"ALTER TABLE t ALTER n TYPE bigint USING slow(n), ADD CHECK (n > 0)", "CREATE TABLE public.other (n int CONSTRAINT t_n_check CHECK (n > 1))", false},
+			{"CREATE INDEX ON t (slow(id)) WHERE at < 'now'", "", true},
+			{"SET LOCAL quorate.compute_rewrites = on; ALTER TABLE t ALTER n TYPE bigint USING slow(n), ADD CHECK (n > 0)", "", true},
+			{"SET LOCAL quorate.compute_rewrites = on; ALTER TABLE t ALTER n TYPE bigint USING slow(n), ADD CHECK (n > 0)", "CREATE TABLE public.other (n int CONSTRAINT t_n_check CHECK (n > 1))", false},
 		} {
 			postgrestest.Exec(t, client, "DROP TABLE IF EXISTS t", table, "INSERT INTO t VALUES (1, 1)")
 			guess, command := messagesOf(t, own, client, c.sql)

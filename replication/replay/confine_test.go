@@ -9,12 +9,13 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/catalog"
 )
 
 // TestOwnersGainNoRights: whatever functions the owner of a table has the server call
 // for its rows, in other regions too they have no more than the owner's rights.
 func TestOwnersGainNoRights(t *testing.T) {
-	p, s := newInstalledPair(t)
+	p, s := installedAt(t, catalog.LevelValues)
 	role := "mallory_" + p.sourceDB
 	p.do(`CREATE ROLE `+role+` LOGIN`, `CREATE SCHEMA own AUTHORIZATION `+role)
 	superuser := p.source

@@ -76,7 +76,7 @@ func shape(t testing.TB, conn *pgx.Conn) string {
 	return one[string](t, conn, `
 		SELECT coalesce(string_agg(concat_ws(' ', c.relname, c.relkind, c.relpersistence, c.relispopulated, c.relhasrules, c.relchecks, c.relispartition,
 		           c.relrowsecurity, c.relreplident, pg_get_userbyid(c.relowner), c.reloptions,
-		           (SELECT string_agg(format(E'\n  %s %s %s %s %s', a.attname, format_type(a.atttypid, a.atttypmod), a.attnotnull, a.attcollation::regcollation,
+		           (SELECT string_agg(format(E'\n  %s %s %s %s %s', a.attname, format_type(a.atttypid, a.atttypmod), a.attnotnull, concat(a.attcollation::regcollation, a.attgenerated, a.attidentity),
 		                                     pg_get_expr(d.adbin, d.adrelid)), '' ORDER BY a.attnum)
 		              FROM pg_attribute a LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum
 		             WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped),
@@ -163,7 +163,7 @@ func inFragments(whole Transaction, size int) Transaction {
 
 // Values that are computed when a command runs are the leader's in every region.
 func TestValuesMadeByCommandsTravel(t *testing.T) {
-	p, s := installed(t)
+	p, s := installedAt(t, catalog.LevelValues)
 	p.forbidEventTriggers(s)
 	p.carried(s,
 		`CREATE TABLE "User" (id int PRIMARY KEY, v text, CHECK (id > 0))`,

@@ -23,7 +23,7 @@ func TestBuildsEndBeforeIndexIdles(t *testing.T) {
 
 // TestFallbacksEnd repeats one refusal: each fallback that fits is tried once, in order.
 func TestFallbacksEnd(t *testing.T) {
-	const hollow, lend, lenient, lift, rowByRow, idle, compress = 0, 1, 2, 3, 4, 6, 7
+	const domains, hollow, lend, lenient, lift, rowByRow, idle, compress = 0, 1, 2, 3, 6, 7, 10, 11
 	row := func(code, constraint string) error {
 		return &ConflictError{Slot: 7, Table: "public.t", Err: &pgconn.PgError{Code: code, SchemaName: "public", ConstraintName: constraint}}
 	}
@@ -38,7 +38,7 @@ func TestFallbacksEnd(t *testing.T) {
 		{"a unique index", row("23505", "u"), []int{rowByRow, idle}},
 		{"a large index entry", row("54000", "i"), []int{lift, rowByRow, compress}},
 		{"a missing row", &ConflictError{Table: "public.t", Found: "no row"}, []int{rowByRow}},
-		{"a schema change", &ConflictError{Slot: 7, Want: wantSchemaChange, Err: &pgconn.PgError{Code: "23514"}}, []int{hollow, rowByRow}},
+		{"a schema change", &ConflictError{Slot: 7, Want: wantSchemaChange, Err: &pgconn.PgError{Code: "23514"}}, []int{domains, hollow, rowByRow}},
 		{"a refusal without a table", &pgconn.PgError{Code: "22003"}, []int{rowByRow}},
 		{"a lost connection", errors.New("EOF"), nil},
 	} {

@@ -147,8 +147,8 @@ func TestTableShapes(t *testing.T) {
 	)
 	s := p.connect()
 	p.apply(s, p.transactions())
-	if retries := s.Stats().Retries; retries != 0 {
-		t.Fatalf("%d batches had to be repeated row by row", retries)
+	if retries := s.Stats().Retries; retries != 2 || len(s.fallbacks.numbers) != 2 {
+		t.Fatalf("the batch was repeated %d times, want once for each table whose identity column changes", retries)
 	}
 	tables := []string{"toast", "toastfull", "toastkey", "computed", "always", "always2", "byindex", "parts_a", "parts_b", "ONLY parent", "child", "nokey",
 		"swap", "ref", "one", "none", "dropped", "num"}

@@ -124,6 +124,23 @@ func TestReportsMissingOrRepeated(t *testing.T) {
 	}
 }
 
+// TestRepairRestoresGeneratedValues: the rows that a repair fetches, and those that it replays, have the leader's values.
+func TestRepairRestoresGeneratedValues(t *testing.T) {
+	p, s := installedAt(t, catalog.LevelValues)
+	p.do(generatedSetup, "CREATE TABLE t "+strings.ReplaceAll(generatedShapes[1], "LIE", "whim"), "INSERT INTO t (id, v) SELECT i, 'a' FROM generate_series(1, 4) i")
+	p.apply(s, p.transactions())
+	p.do("UPDATE t SET n = 1 WHERE id = 1", "DELETE FROM t WHERE id = 2")
+	undo := p.transactions()
+	p.do("INSERT INTO t (id, v) VALUES (2, 'b'), (5, 'b')", "UPDATE t SET v = 'c', number = DEFAULT WHERE id = 3", "UPDATE t SET n = 2")
+	if err := p.repair(s, undo, p.transactions()); err != nil {
+		t.Fatal(err)
+	}
+	p.same("t")
+	if want, got := shape(t, p.source), shape(t, p.target); got != want {
+		t.Errorf("the table is\n%s\nwant\n%s", got, want)
+	}
+}
+
 // TestMergeIntoAParent: the fence does not keep PostgreSQL 15 from computing a column of a row that MERGE inserts.
 func TestMergeIntoAParent(t *testing.T) {
 	p, s := installedAt(t, catalog.LevelValues)
@@ -138,7 +155,7 @@ func TestMergeIntoAParent(t *testing.T) {
 func TestReportsCannotBeForged(t *testing.T) {
 	p, s := installedAt(t, catalog.LevelValues)
 	p.carried(s, "CREATE TABLE t (id int PRIMARY KEY, v text, g text GENERATED ALWAYS AS (upper(v)) STORED)")
-	const call = "INSERT INTO t VALUES (1, 'a'); SELECT quorate.report_generated('t'::regclass, ROW(1, 'a', 'forged')::t, false)"
+	const call = "INSERT INTO t VALUES (1, 'a'); SELECT quorate_fence.report_generated('t'::regclass, ROW(1, 'a', 'forged')::t, false)"
 	p.refusal("42809", call)
 	if p.sends(s, call+" OVER ()", "forged") {
 		t.Error("the log has the row that was made up")

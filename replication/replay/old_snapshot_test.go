@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/catalog"
 )
 
 var (
@@ -45,12 +46,10 @@ var snapshotPairs = []snapshotPair{
 	{"ALTER TABLE t ADD newer int DEFAULT 7", addRandom, true},
 	{"ALTER TABLE t SET UNLOGGED, ADD newer int", "ALTER TABLE t SET LOGGED", true},
 	{"ALTER TABLE t DROP n", addRandom, true},
-	{"ALTER POLICY recent ON t USING (day > '2001-01-01')", "ALTER POLICY recent ON t USING (day > 'today')", true},
 	{"ALTER TABLE t RENAME n TO k", addRandom, true},
 	{"ALTER TABLE t ALTER twice DROP EXPRESSION", addRandom, true},
 	{"GRANT UPDATE (n) ON t TO PUBLIC", "ALTER TABLE t ALTER n TYPE bigint USING random() * 1e9", true},
 	{"ALTER TABLE t RENAME TO u; ALTER TABLE loose RENAME TO t", "ALTER TABLE u ADD r float8 DEFAULT random()", true},
-	{"ALTER TABLE t ALTER day SET DEFAULT '2001-01-01'", "ALTER TABLE t ADD since date DEFAULT 'today'", true},
 	{newFunc, "ALTER TABLE t ADD f int DEFAULT fresh()", true},
 	{newFunc, "ALTER TABLE t ALTER n TYPE bigint USING fresh()", true},
 	{"CREATE OR REPLACE FUNCTION drawn()" + randomBody, "ALTER TABLE t ADD d int DEFAULT drawn()", true},
@@ -65,6 +64,8 @@ var snapshotPairs = []snapshotPair{
 	{"CREATE OR REPLACE FUNCTION behind(int)" + randomBody, "ALTER TABLE t ADD c derived", false},
 	{"CREATE OR REPLACE FUNCTION behind(int)" + randomBody, "ALTER TABLE t ADD o int DEFAULT !!! 1", false},
 	{"CREATE OR REPLACE FUNCTION behind(int)" + randomBody, "ALTER TABLE t ALTER n TYPE bigint USING !!! n", false},
+	{"ALTER POLICY recent ON t USING (day > '2001-01-01')", "ALTER POLICY recent ON t USING (day > 'today')", false},
+	{"ALTER TABLE t ALTER day SET DEFAULT '2001-01-01'", "ALTER TABLE t ADD since date DEFAULT 'today'", false},
 	{"REFRESH MATERIALIZED VIEW unfilled", "REFRESH MATERIALIZED VIEW unfilled", false},
 	{"CREATE TYPE mood AS ENUM ('up')", "CREATE TABLE made AS SELECT 1 AS id, 'up'::mood AS m", false},
 	{"ALTER TABLE t ADD newer int", "ALTER TABLE t ADD plain int", false},
@@ -76,7 +77,7 @@ var snapshotPairs = []snapshotPair{
 // TestCommandsWithOldSnapshots: a command above READ COMMITTED either has the same result in the follower, or fails
 // with 40001 and succeeds when it is repeated.
 func TestCommandsWithOldSnapshots(t *testing.T) {
-	p, s := installed(t)
+	p, s := installedAt(t, catalog.LevelValues)
 	client := postgrestest.Connect(t, p.server, p.sourceDB)
 	for _, pair := range snapshotPairs {
 		if code := p.afterSnapshot(s, client, "REPEATABLE READ", pair); pair.refused && code != "40001" || !pair.refused && code != "" {

@@ -64,7 +64,7 @@ func TestCommandsArriveOrAreRefused(t *testing.T) {
 	var s *Session
 	for i, tc := range cases {
 		if p == nil {
-			p, s = installedAt(t, catalog.LevelUnfinished)
+			p, s = installedAt(t, catalog.LevelValues)
 		}
 		passed := t.Run(tc.name, func(t *testing.T) {
 			p.t = t

@@ -213,6 +213,18 @@ func TestRepairOfAWideTable(t *testing.T) {
 	}
 }
 
+func TestRepairOfAGeneratedColumn(t *testing.T) {
+	p := newTwo(t, fmt.Sprint("UPDATE quorate.level SET level = ", catalog.LevelValues),
+		"CREATE FUNCTION lie(int) RETURNS text LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN current_database(); END'",
+		"CREATE TABLE t (id int PRIMARY KEY, g text GENERATED ALWAYS AS (lie(id)) STORED)", "INSERT INTO t VALUES (1), (2)")
+	repaired := p.repair(p.table("t"), nil)
+	p.walk(p.table("t"))
+	if got := p.compared(); repaired != 2 || len(got) != 1 || !got[0].Equal {
+		t.Errorf("%d rows were repaired, and the next comparison gives %+v; want two, and equal tables", repaired, got)
+	}
+	postgrestest.Exec(t, p.there, "INSERT INTO t VALUES (3)", "DO $$ BEGIN ASSERT (SELECT g FROM t WHERE id = 3) = current_database(); END $$")
+}
+
 func TestRowsOfOtherRelations(t *testing.T) {
 	p := newTwo(t, "CREATE TABLE keyless (a int, b json)", `INSERT INTO keyless VALUES (1, '{"x": 1}'), (1, '{"x": 1}'), (NULL, NULL)`,
 		"CREATE TABLE reading (at date, v int, PRIMARY KEY (at, v)) PARTITION BY RANGE (at)", "CREATE TABLE reading_1 PARTITION OF reading DEFAULT",

@@ -58,7 +58,7 @@ func serverOf(t *testing.T, major string) *pgx.Conn {
 	conn := postgrestest.Connect(t, postgrestest.StartFrom(t, strings.TrimSpace(string(bin)), nil), "postgres")
 	postgrestest.Exec(t, conn, "CREATE TYPE mood AS ENUM ('a', 'ä')", "SET TimeZone = 'America/New_York'",
 		`CREATE FUNCTION outcome(expression text) RETURNS text LANGUAGE plpgsql AS $$
-		 BEGIN EXECUTE format('SELECT quote_nullable(%s)', expression) INTO expression; RETURN expression; EXCEPTION WHEN data_exception THEN RETURN 'refused'; END $$`)
+		 BEGIN EXECUTE format('SELECT quote_nullable(%s)', expression) INTO expression; RETURN expression; EXCEPTION WHEN data_exception OR feature_not_supported THEN RETURN 'refused'; END $$`)
 	return conn
 }
 

@@ -68,7 +68,7 @@ func (c *Cluster) guessScenarios(t *testing.T, ended func()) {
 			}
 		}
 	})
-	c.scenario(t, "a wrong guess leaves nothing", func(t *testing.T, c *Cluster) {
+	c.scenario(t, "a guess has the leader's clock, and a wrong one leaves nothing", func(t *testing.T, c *Cluster) {
 		client := c.Connect(c.Leader())
 		if err := c.guess(t, client, "CREATE INDEX recent ON slow (turnstile(id)) WHERE at < 'now'")(); err != nil {
 			t.Fatal(err)

@@ -71,7 +71,7 @@ var All = []Feature{
 		"CREATE TABLE account (id int PRIMARY KEY)", "INSERT INTO account VALUES (1), (2)",
 		`ALTER TABLE account ADD COLUMN "createdAt" timestamp(3) NOT NULL DEFAULT CURRENT_TIMESTAMP`, `ALTER TABLE account ALTER COLUMN "createdAt" SET DATA TYPE timestamptz`, "INSERT INTO account VALUES (3)",
 	}},
-	{Name: "`ADD COLUMN` with a volatile default, `serial` or identity", Way: Replicated, SQL: []string{
+	{Name: "`ADD COLUMN` with a volatile default, `serial`, identity or a generation expression", Way: Replicated, SQL: []string{
 		"CREATE TABLE permission (role_id int, name text)", "INSERT INTO permission SELECT g, 'p' FROM generate_series(1, 20) g", "ALTER TABLE permission ADD COLUMN token uuid NOT NULL DEFAULT gen_random_uuid()",
 		"ALTER TABLE permission ADD COLUMN id bigserial PRIMARY KEY", "ALTER TABLE permission ADD COLUMN nr int GENERATED ALWAYS AS IDENTITY", "DELETE FROM permission WHERE id = 7", "INSERT INTO permission VALUES (99, 'later')",
 	}, Since: map[int][]string{17: {
@@ -81,7 +81,7 @@ var All = []Feature{
 	}, 18: {
 		"ALTER TABLE permission ADD COLUMN sorted uuid DEFAULT uuidv7()", "INSERT INTO permission (role_id) SELECT generate_series(1, 20)",
 	}}},
-	{Name: "`ALTER COLUMN … TYPE … USING`", Way: Replicated, SQL: []string{
+	{Name: "`ALTER COLUMN … TYPE`, with or without `USING`", Way: Replicated, SQL: []string{
 		"CREATE TABLE art (id int PRIMARY KEY, tags text[], at timestamptz, meta text, r float8)", "INSERT INTO art VALUES (1, '{a,b}', '2025-01-01 00:00+00', 'm', 0.1), (2, NULL, now(), 'n', 0.2)",
 		"ALTER TABLE art ALTER tags TYPE text USING array_to_string(tags, ',')", "ALTER TABLE art ALTER at TYPE bigint USING extract(epoch FROM at)::bigint",
 		"ALTER TABLE art ALTER meta TYPE jsonb USING jsonb_build_object('text', meta)", "ALTER TABLE art ALTER r TYPE text USING (r + random())::text",
@@ -141,7 +141,7 @@ var All = []Feature{
 		"CREATE TABLE gap (id int PRIMARY KEY, n int, k int REFERENCES kind NOT ENFORCED, CHECK (n > 5) NOT ENFORCED)", "INSERT INTO gap VALUES (1, NULL, 7)", "ALTER TABLE gap ADD CONSTRAINT filled NOT NULL n NOT VALID", "INSERT INTO gap VALUES (2, 2, 8)",
 		"UPDATE gap SET n = 0, k = 1", "ALTER TABLE gap VALIDATE CONSTRAINT filled", "ALTER TABLE gap ALTER CONSTRAINT gap_k_fkey ENFORCED",
 	}}},
-	{Name: "Generated columns, indexes on functions", Way: Replicated, SQL: []string{
+	{Name: "Stored generated columns", Way: Replicated, SQL: []string{
 		"CREATE FUNCTION day(t timestamptz) RETURNS date LANGUAGE sql IMMUTABLE AS 'SELECT t::date'", "SET TimeZone = 'Pacific/Kiritimati'",
 		"CREATE TABLE booked (id int PRIMARY KEY, at timestamptz, day date GENERATED ALWAYS AS (day(at)) STORED)", "CREATE INDEX ON booked (day(at))", "INSERT INTO booked VALUES (1, '2025-01-01 22:00'), (2, '2025-01-02 01:00')", "UPDATE booked SET at = at + interval '3 h' WHERE id = 1", "RESET TimeZone",
 	}, Since: map[int][]string{17: {
@@ -149,9 +149,14 @@ var All = []Feature{
 	}, 18: {
 		"ALTER TABLE priced ADD shown text GENERATED ALWAYS AS ('from ' || net) VIRTUAL, ADD tax int GENERATED ALWAYS AS (net / 5)", "ALTER TABLE priced ALTER tax SET EXPRESSION AS (net / 4)", "UPDATE priced SET net = 9 WHERE shown = 'from 7'", "DELETE FROM priced WHERE tax = 1",
 	}}},
+	{Name: "Indexes and partition keys with functions", Way: Replicated, SQL: []string{
+		"CREATE TABLE tagged (id int, tag text) PARTITION BY LIST (lower(tag))", "CREATE TABLE tagged_rest PARTITION OF tagged DEFAULT",
+		"CREATE INDEX ON tagged (upper(tag))", "INSERT INTO tagged VALUES (1, 'A'), (2, 'b')",
+	}},
 	{Name: "Definitions with a constant such as `'now'` or `'today 12:00'`", Way: Replicated, SQL: []string{
 		"CREATE TABLE stay (id int PRIMARY KEY, noon timestamp DEFAULT 'today 12:00')", "INSERT INTO stay VALUES (1)", "ALTER TABLE stay ADD during tstzrange DEFAULT '[now,)'",
-	}, Refused: []string{"ALTER TABLE stay ADD past boolean GENERATED ALWAYS AS (noon < 'now') STORED"}},
+		"ALTER TABLE stay ADD past boolean GENERATED ALWAYS AS (noon < 'now') STORED",
+	}},
 	{Name: "Columns of type `oid`, `regclass`", Way: Replicated, SQL: []string{
 		"CREATE TABLE audited (id int PRIMARY KEY, what regclass, code regprocedure, nr oid)", "INSERT INTO audited VALUES (1, 'audited', 'lower(text)', 'audited'::regclass)", "ALTER TABLE audited RENAME TO audits", "UPDATE audits SET id = 2",
 	}},

@@ -206,7 +206,7 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET standard_confo
 DECLARE
     evaluated CONSTANT text := CASE WHEN quorate.says(statement, '^\s*alter\s+domain\M.*\madd\M') THEN quorate.bare(statement) ELSE (
         SELECT string_agg(quorate.spelled(s.subcommand), ', ') FROM quorate.subcommands(statement) s
-         WHERE s.subcommand ~ '^add |^alter (?:column )?\S+ (?:set data )?type ') END;
+         WHERE s.subcommand ~ '^add |^alter \S+ (?:set data )?type ') END;
     settings  jsonb;
 BEGIN
     IF evaluated IS NULL THEN

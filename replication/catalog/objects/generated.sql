@@ -51,7 +51,8 @@ $$;
 --
 -- Every writer must be allowed to execute it, but nobody may pass it a row that is not stored. So it is declared as a
 -- window function: the parser accepts no plain call of that, and a call with OVER passes nulls. The executor does not care.
-CREATE OR REPLACE FUNCTION quorate.report_generated(relation oid, stored record, is_old boolean) RETURNS integer
+-- It is not in schema quorate, where an earlier version would take that privilege away.
+CREATE OR REPLACE FUNCTION quorate_fence.report_generated(relation oid, stored record, is_old boolean) RETURNS integer
 LANGUAGE plpgsql WINDOW SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off
 SET "DateStyle" = 'ISO, MDY' SET "IntervalStyle" = 'postgres' SET "TimeZone" = 'UTC'
 SET extra_float_digits = 3 SET bytea_output = 'hex' SET lc_monetary = 'C' AS $$
@@ -96,7 +97,7 @@ CREATE OR REPLACE FUNCTION quorate.write_report(relation oid, name text, columns
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     made     CONSTANT oid := pg_nextoid('pg_trigger', 'oid', 'pg_trigger_oid_index');
-    reporter CONSTANT oid := 'quorate.report_generated(oid, record, boolean)'::regprocedure;
+    reporter CONSTANT oid := 'quorate_fence.report_generated(oid, record, boolean)'::regprocedure;
     template pg_trigger;
     clause   text;
 BEGIN

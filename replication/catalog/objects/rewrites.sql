@@ -85,7 +85,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     harmless CONSTANT text := '^(?:add (?:constraint|primary|unique|check|foreign|not|exclude (?:using|\())|drop|validate|enable|disable|(?:no )?(?:force|inherit)|cluster'
         || '|owner|replica|(?:not )?of|reset|set|alter constraint'
-        || '|alter (?:column )?\S+ (?:drop|reset|restart|add generated|set (?:default|not|statistics|storage|compression|generated|\()))(?: |$)';
+        || '|alter \S+ (?:drop|reset|restart|add generated|set (?:default|not|statistics|storage|compression|generated|\()))(?: |$)';
     part     record;
     relation oid;
     named    text[];
@@ -95,9 +95,9 @@ DECLARE
 BEGIN
     FOR part IN SELECT * FROM quorate.subcommands(statement) LOOP
         relation := coalesce(relation, quorate.named_relation(quorate.spelled(part.target), path));
-        defaults := defaults || quorate.name_of(substring(part.subcommand FROM '^alter (?:column )?(\S+) (?:(?:set|drop) (?:default|expression|identity))(?: |$)'));
+        defaults := defaults || quorate.name_of(substring(part.subcommand FROM '^alter (\S+) (?:(?:set|drop) (?:default|expression|identity))(?: |$)'));
         CONTINUE WHEN part.subcommand ~ harmless;
-        named := regexp_match(part.subcommand, '^alter (?:column )?(\S+) (?:set data )?type (?:(?!using ).)*(?:using (.*))?$');
+        named := regexp_match(part.subcommand, '^alter (\S+) (?:set data )?type (?:(?!using ).)*(?:using (.*))?$');
         IF named IS NOT NULL THEN
             former := nullif(current_setting('quorate.former_types', true), '')::jsonb -> relation::text ->> quorate.name_of(named[1])::text;
             IF (SELECT bool_and(quorate.converts_alike(quorate.converted_type(coalesce(named[2], named[1]), a.attname, former, path), a.atttypid)
@@ -108,7 +108,7 @@ BEGIN
             defaults := defaults || quorate.name_of(named[1]);
             CONTINUE;
         END IF;
-        named := coalesce(regexp_match(part.subcommand, '^add (?:column )?(?:if not exists )?(\S+) '), regexp_match(part.subcommand, '^alter (?:column )?(\S+) set expression '));
+        named := coalesce(regexp_match(part.subcommand, '^add (?:if not exists )?(\S+) '), regexp_match(part.subcommand, '^alter (\S+) set expression '));
         IF NOT quorate.fills_alike(relation, quorate.name_of(named[1])) THEN
             RETURN false;
         ELSIF part.subcommand LIKE 'add %' THEN

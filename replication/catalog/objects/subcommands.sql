@@ -1,7 +1,7 @@
 -- No event says which columns an ALTER TABLE has added or converted, or how. These functions read that from its text.
 
 -- subcommands divides the ALTER TABLE commands of a text at their commas. It returns tokens with one space between them:
--- words in lower case, no constants, and a quoted name as a quote and its bytes in hexadecimal. So a pattern can rely on
+-- words in lower case, no constants, no COLUMN, and a quoted name as a quote and its bytes in hexadecimal. So a pattern can rely on
 -- spaces. target is the table's name in the same form.
 CREATE OR REPLACE FUNCTION quorate.subcommands(statement text) RETURNS TABLE (target text, subcommand text)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on AS $$
@@ -22,7 +22,7 @@ BEGIN
         END LOOP;
         parts := regexp_match(words, '^ alter table (?:if exists )?(?:only )?(?:\( )?(\S+(?: [.] \S+)*)(?: [*)])? (.*)$');
         target := parts[1];
-        FOREACH subcommand IN ARRAY coalesce(string_to_array(parts[2], ' ; '), '{}') LOOP
+        FOREACH subcommand IN ARRAY coalesce(string_to_array(regexp_replace(parts[2], '((?:^|; )(?:add|alter|drop)) column ', '\1 ', 'g'), ' ; '), '{}') LOOP
             RETURN NEXT;
         END LOOP;
     END LOOP;
@@ -71,7 +71,7 @@ BEGIN
         RETURN;
     END IF;
     SELECT * INTO found FROM quorate.subcommands(statement) s
-     WHERE s.subcommand ~ '^alter (?:column )?\S+ (?:set data )?type |^detach partition (?!.* finalize$)' AND s.target !~ '^u$' LIMIT 1;
+     WHERE s.subcommand ~ '^alter \S+ (?:set data )?type |^detach partition (?!.* finalize$)' LIMIT 1;
     relation := quorate.named_relation(quorate.spelled(found.target), path);
     IF NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = relation AND c.relkind IN ('r', 'p') AND c.oid >= 16384 AND pg_has_role(c.relowner, 'USAGE')
                       AND has_table_privilege(c.oid, 'UPDATE, DELETE, TRUNCATE')) THEN
