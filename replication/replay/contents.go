@@ -61,6 +61,9 @@ func (a *applier) contents(c *entry.Change) error {
 		if err := bare.empty(a); err != nil {
 			return err
 		}
+		if err := a.liftDomains(bare.target); err != nil {
+			return fmt.Errorf("disable domain constraints of %s: %w", bare.quoted(), err)
+		}
 		if err := bare.takeGenerated(a, h.Columns); err != nil {
 			return err
 		}

@@ -54,18 +54,19 @@ func TestRewrites(t *testing.T) {
 		INSERT INTO t VALUES (1, 'a', gen_random_uuid(), '{"b": 1.0}', '2020-06-01', 'b', 'pg_class', '{1}'); CREATE TABLE heir () INHERITS (t); INSERT INTO heir (id, v) VALUES (2, 'b')`
 	for statement, travels := range map[string]bool{
 		"ALTER TABLE t ALTER id TYPE bigint": false,
-		"alter table if exists public.T alter column ID set data type numeric(10, 2) using (id)::numeric(10,2), alter v drop not null": false,
-		`ALTER TABLE t ALTER "U, u" TYPE uuid USING CAST("U, u" AS uuid), ALTER j TYPE jsonb, ALTER v TYPE char(5)`:                    false,
-		`ALTER TABLE t ALTER m TYPE "Mood, 2" USING m::text::"Mood, 2"`:                                                                false,
-		"SET LOCAL TimeZone = 'Asia/Tokyo'; ALTER TABLE t ALTER at TYPE timestamp with time zone":                                      false,
-		"ALTER TABLE t ALTER at TYPE timestamptz USING at AT TIME ZONE 'Asia/Tokyo', ALTER a TYPE bigint[]":                            false,
-		"ALTER TABLE t ALTER id TYPE positive, ADD p positive DEFAULT 3, ADD UNIQUE (v)":                                               false,
-		"ALTER TABLE t ADD h text GENERATED ALWAYS AS (v || (j->>'b')) STORED":                                                         false,
-		"ALTER TABLE t SET ACCESS METHOD other":                                                                                        false,
-		"DO $$ BEGIN EXECUTE 'SELECT 1; ALTER TABLE t ALTER v SET NOT NULL; ALTER TABLE t ALTER id TYPE bigint'; END $$":               false,
-		"ALTER TABLE t ADD c text DEFAULT lie('x'), ALTER c SET DEFAULT ''":                                                            false,
-		"ALTER TABLE t ADD c text DEFAULT only_there('x'), ADD d text DEFAULT only_here('x')":                                          false,
-		"SET LOCAL quorate.compute_rewrites = on; ALTER TABLE t ALTER v TYPE text USING upper(v)":                                      false,
+		"alter table if exists public.T alter column ID set data type numeric(10, 2) using (id)::numeric(10,2), alter v drop not null":           false,
+		`ALTER TABLE t ALTER "U, u" TYPE uuid USING CAST("U, u" AS uuid), ALTER j TYPE jsonb, ALTER v TYPE char(5)`:                              false,
+		`ALTER TABLE t ALTER m TYPE "Mood, 2" USING m::text::"Mood, 2"`:                                                                          false,
+		"SET LOCAL TimeZone = 'Asia/Tokyo'; ALTER TABLE t ALTER at TYPE timestamp with time zone":                                                false,
+		"ALTER TABLE t ALTER at TYPE timestamptz USING at AT TIME ZONE 'Asia/Tokyo', ALTER a TYPE bigint[]":                                      false,
+		"ALTER TABLE t ALTER id TYPE positive, ADD p positive DEFAULT 3, ADD UNIQUE (v)":                                                         false,
+		"ALTER TABLE t ADD h text GENERATED ALWAYS AS (v || (j->>'b')) STORED":                                                                   false,
+		"ALTER TABLE t OWNER TO pg_monitor; ALTER TABLE heir OWNER TO pg_monitor; SET LOCAL ROLE pg_monitor; ALTER TABLE t ALTER id TYPE bigint": false,
+		"ALTER TABLE t SET ACCESS METHOD other":                                                                                                  false,
+		"DO $$ BEGIN EXECUTE 'SELECT 1; ALTER TABLE t ALTER v SET NOT NULL; ALTER TABLE t ALTER id TYPE bigint'; END $$":                         false,
+		"ALTER TABLE t ADD c text DEFAULT lie('x'), ALTER c SET DEFAULT ''":                                                                      false,
+		"ALTER TABLE t ADD c text DEFAULT only_there('x'), ADD d text DEFAULT only_here('x')":                                                    false,
+		"SET LOCAL quorate.compute_rewrites = on; ALTER TABLE t ALTER v TYPE text USING upper(v)":                                                false,
 
 		"ALTER TABLE t ADD token text DEFAULT md5(random()::text), ALTER token SET DEFAULT ''":               true,
 		"ALTER TABLE t ADD c text DEFAULT lie('x'), ALTER id TYPE bigint":                                    true,
@@ -92,6 +93,7 @@ func TestRewrites(t *testing.T) {
 	p.apply(s, p.transactions())
 	p.same("t")
 	s.retries.Store(0)
+	p.carried(s, `ALTER TABLE t ALTER "U, u" TYPE checked USING v`)
 
 	// A column that exists keeps its value, although the leader's table no longer has that in the catalog.
 	p.carried(s, table, "ALTER TABLE t ADD c int DEFAULT 5", "VACUUM FULL t", "ALTER TABLE t ALTER c SET NOT NULL; ALTER TABLE t ADD IF NOT EXISTS c int DEFAULT 5")

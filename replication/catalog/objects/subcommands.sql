@@ -46,7 +46,7 @@ END $$;
 -- running_alter returns the text of the ALTER TABLE that has begun and not ended; null if it cannot be told. An event trigger
 -- must have called its caller. The command's end looks for the text again, so what this search has counted is rolled back.
 CREATE OR REPLACE FUNCTION quorate.running_alter() RETURNS text
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $$
 DECLARE
     context   text;
     statement text;
