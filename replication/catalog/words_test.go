@@ -39,7 +39,7 @@ func TestDecisionsReadOnlyWords(t *testing.T) {
 		{name: "session_user", sql: "ALTER TABLE t ALTER w SET DEFAULT 'given to session_user'", has: "'given to session_user'"},
 		{name: "session_user in a name", sql: `ALTER TABLE t ADD "to session_user" int`, has: "to session_user"},
 		{name: "session_user apart", sql: "GRANT SELECT ON t TO /* both */ clerk, SESSION_USER", has: "clerk, postgres"},
-		{name: "for values apart", sql: "CREATE TABLE today PARTITION OF days FOR /**/ VALUES FROM (current_date) TO (current_date + 1)", has: "ATTACH PARTITION"},
+		{name: "for values apart", sql: "CREATE TABLE today PARTITION OF days FOR /**/ VALUES FROM (current_date) TO (current_date + 1)", has: `VALUES FROM \('\d{4}-`},
 		{name: "from current", sql: "CREATE FUNCTION f() RETURNS text LANGUAGE sql AS $$SELECT 'from current'$$", lacks: "OR REPLACE"},
 		{name: "from current apart", sql: "ALTER FUNCTION f() SET work_mem FROM -- this session's\nCURRENT", has: "SET work_mem TO"},
 		{name: "if exists apart", sql: "ALTER TABLE IF/**/EXISTS missing ADD v int", lacks: "missing"},
