@@ -40,7 +40,11 @@ func (l *loader) makeExtensions(ctx context.Context) error {
 		return err
 	}
 	defer conn.Close(ctx)
-	for _, e := range l.m.Extensions {
+	extensions, err := requiredFirst(ctx, conn, l.m.Extensions)
+	if err != nil {
+		return err
+	}
+	for _, e := range extensions {
 		if e.Schema == "" || e.Name == "plpgsql" {
 			continue // an old source does not name schemas; plpgsql is in every new database
 		}

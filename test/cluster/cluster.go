@@ -58,6 +58,8 @@ type Options struct {
 	// leader, and are not about elections.
 	SteadyLeader bool
 
+	Worn bool // the servers are worn ones, whatever postgrestest.WornVariable says
+
 	OrdinaryRole bool // the sidecars' role is no superuser
 
 	// AllowStops and AllowCopies let every region stop replay, or take a new copy, any number of
@@ -194,7 +196,7 @@ func (c *Cluster) up(o Options) {
 	s, err := sandbox.New(ctx, sandbox.Options{
 		Dir: c.Dir, Regions: &o.Regions, WAN: &o.WAN, Feed: &o.Feed, Backup: &o.Backup, OTLP: &o.OTLP, Jaeger: &o.Jaeger,
 		OrdinaryRole: &o.OrdinaryRole, QuorateBin: o.Quorate, PostgresBin: o.PostgresBin, PostgresSettings: o.Postgres,
-		Wear:      postgrestest.WearOfCluster(c.t),
+		Wear:      postgrestest.WearOfCluster(c.t, o.Worn),
 		Witnesses: o.Witnesses, Learners: o.Learners, Gateways: o.Gateways, Phase1: &o.Phase1, Phase2: &o.Phase2, DurabilityRegions: o.Durability, Settings: o.sidecarSettings(),
 	})
 	if err != nil {

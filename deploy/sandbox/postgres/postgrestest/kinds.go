@@ -1,11 +1,17 @@
 package postgrestest
 
 import (
+	"fmt"
 	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 
 	"quorate/deploy/sandbox/postgres"
+	"quorate/replication/pgversion"
+	"quorate/test/skip"
 )
 
 // WornVariable has the tests run on worn servers, see postgres.Wear. Any value but the empty one does that. The value and
@@ -30,12 +36,22 @@ func wear(test string, w postgres.Wear) *postgres.Wear {
 }
 
 // WearOfCluster returns how old the servers of a test's cluster are; nil: they are new.
-func WearOfCluster(t testing.TB) *postgres.Wear { return wear(t.Name(), ofCluster) }
+// With always they are worn, whatever WornVariable says.
+func WearOfCluster(t testing.TB, always bool) *postgres.Wear {
+	if w := wear(t.Name(), ofCluster); w != nil || !always {
+		return w
+	}
+	skipOtherVersions(t)
+	w := ofCluster
+	w.Seed = t.Name()
+	return &w
+}
 
 // StartWorn is Start for a test that needs a worn server, whatever WornVariable says.
 func StartWorn(t testing.TB, w postgres.Wear, settings map[string]string) *postgres.Server {
 	t.Helper()
 	SkipIfShort(t)
+	skipOtherVersions(t)
 	return startUntilEnd(t, &postgres.Server{Settings: settings, Wear: &w}, inMemory(), nil)
 }
 
@@ -51,4 +67,36 @@ func inMemory() string {
 		return onDisk
 	}
 	return directory
+}
+
+// skipOtherVersions skips a test that needs a worn server, except on the oldest version. The programs that the tests
+// fetch for the others need not have translations.
+func skipOtherVersions(t testing.TB) {
+	t.Helper()
+	bin, err := postgres.BinDir()
+	if err != nil {
+		t.Fatal(err)
+	}
+	version, err := exec.Command(filepath.Join(bin, "postgres"), "--version").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !strings.Contains(string(version), fmt.Sprintf("(PostgreSQL) %d.", pgversion.Oldest)) {
+		skip.Because(t, skip.OtherVersion, "worn servers are of version %d", pgversion.Oldest)
+	}
+}
+
+// SetNextOID restarts a server with another value of that counter. It must have no replication slot.
+func SetNextOID(t testing.TB, s *postgres.Server, oid uint32) {
+	t.Helper()
+	err := s.Stop(t.Context(), syscall.SIGINT)
+	if err == nil {
+		err = s.Run(t.Context(), "pg_resetwal", "-o", fmt.Sprint(oid), "-D", s.DataDir())
+	}
+	if err == nil {
+		_, err = s.Start(t.Context())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
 }
