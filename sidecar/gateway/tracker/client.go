@@ -151,6 +151,7 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 // statement takes one that is prepared under a name, unless that is nil.
 func (t *Tracker) statement(body []byte, cut bool, name []byte) {
 	text, _, _ := bytes.Cut(body, []byte{0})
+	text, masked := sqltext.MaskSecondBytes(text, t.encoding())
 	t.refused = t.refused || t.limits.Roles && sqltext.ChangesRoles(string(text))
 	var words listenWords
 	if t.options.Listeners != nil {
@@ -159,6 +160,9 @@ func (t *Tracker) statement(body []byte, cut bool, name []byte) {
 	var watched watchWords
 	watched.parts[0], watched.parts[1], _ = strings.Cut(t.options.Watched, ".")
 	alters, names := t.usage.statement(text, cut, name, t.options.Watched, &words, &watched)
+	if masked {
+		t.usage.reencoded() // the names that it has found are not the client's
+	}
 	if alters {
 		t.altered(text)
 	}

@@ -52,7 +52,7 @@ func (t *Tracker) doomed(kind byte, body []byte) (rollback bool) {
 	name, rest, _ := bytes.Cut(body, []byte{0})
 	switch kind {
 	case query:
-		commands := sqltext.Commands(string(name))
+		commands := t.commands(string(name))
 		first := firstOf(commands)
 		d.tangled = d.tangled || first == sqltext.Tangled || first == sqltext.Commit && len(commands) > 1
 		return first == sqltext.Rollback
@@ -60,12 +60,12 @@ func (t *Tracker) doomed(kind byte, body []byte) (rollback bool) {
 		if d.prepared == nil {
 			d.prepared = map[uint64]sqltext.Command{}
 		}
-		d.prepared[nameDigest(name)] = firstOf(sqltext.Commands(parsed(body).Text))
+		d.prepared[nameDigest(name)] = firstOf(t.commands(parsed(body).Text))
 		d.tangled = d.tangled || len(d.prepared) > doomedNamesMax
 	case bind:
 		command, known := d.prepared[nameDigest(rest)]
 		if !known {
-			command = firstOf(sqltext.Commands(t.textOf(nameDigest(rest))))
+			command = firstOf(t.commands(t.textOf(nameDigest(rest))))
 		}
 		d.portal, d.bound, d.tangled = nameDigest(name), command, d.tangled || command == sqltext.Tangled
 	case execute:

@@ -64,11 +64,11 @@ func (t *Tracker) remember(kind byte, body []byte, cut bool) (r effects) {
 	first, rest, _ := bytes.Cut(body, []byte{0})
 	switch kind {
 	case query:
-		r.steps = sqltext.Steps(first)
+		r.steps = t.checkedSteps(first, sqltext.Steps(first))
 		m.changed = m.changes(first, r.steps) || m.changed
 	case parse:
 		text, types, _ := bytes.Cut(rest, []byte{0})
-		r.steps = preparedSteps(text, typeList(types))
+		r.steps = t.checkedSteps(text, preparedSteps(text, typeList(types)))
 		m.prepare(nameDigest(first), text, r.steps)
 		if len(first) > 0 && !m.journal.full {
 			r.parsed = parsed(body)

@@ -90,13 +90,13 @@ func (t *Tracker) openCommands() (commands []sqltext.Command, bare bool) {
 		first, rest, _ := bytes.Cut(body, []byte{0})
 		switch kind {
 		case query:
-			commands = append(commands, sqltext.Commands(string(first))...)
+			commands = append(commands, t.commands(string(first))...)
 		case functionCall:
 			commands = append(commands, sqltext.Other)
 		case parse:
 			text := parsed(body).Text
 			texts[nameDigest(first)] = text
-			bare = bare && slices.ContainsFunc(sqltext.Commands(text), sqltext.Command.Ends)
+			bare = bare && slices.ContainsFunc(t.commands(text), sqltext.Command.Ends)
 		case describe:
 			bare = bare && !bytes.HasPrefix(body, []byte("S"))
 		case bind:
@@ -105,7 +105,7 @@ func (t *Tracker) openCommands() (commands []sqltext.Command, bare bool) {
 				text = t.textOf(nameDigest(rest))
 			}
 			bare = bare && len(portals) == 0
-			portals[nameDigest(first)] = sqltext.Commands(text)
+			portals[nameDigest(first)] = t.commands(text)
 		case execute:
 			runs := portals[nameDigest(first)]
 			if len(runs) == 0 { // it is empty, or was bound by an earlier request

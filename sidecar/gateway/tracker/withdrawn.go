@@ -105,14 +105,14 @@ func (t *Tracker) withdraw(kind byte, body []byte, cut bool) (answer []byte, ove
 	switch {
 	case kind == parse:
 		w.unnamed = w.unnamed || len(name) == 0
-		r.parses, r.statement, r.command = true, nameDigest(name), firstCommand(parsed(body).Text, cut)
+		r.parses, r.statement, r.command = true, nameDigest(name), t.firstCommand(parsed(body).Text, cut)
 	case r.runs:
 	case kind == query:
-		r.runs, r.first = true, firstCommand(string(name), cut)
+		r.runs, r.first = true, t.firstCommand(string(name), cut)
 	case kind == bind && r.parses && r.statement == nameDigest(rest):
 		r.bound = r.command
 	case kind == bind:
-		r.bound = firstCommand(t.textOf(nameDigest(rest)), false)
+		r.bound = t.firstCommand(t.textOf(nameDigest(rest)), false)
 	case kind == execute:
 		r.runs, r.first = true, r.bound
 	}
@@ -131,8 +131,8 @@ func (t *Tracker) withdraw(kind byte, body []byte, cut bool) (answer []byte, ove
 }
 
 // firstCommand returns that of a text. Of one that is cut, it is not known whether it ends a transaction.
-func firstCommand(text string, cut bool) sqltext.Command {
-	commands := sqltext.Commands(text)
+func (t *Tracker) firstCommand(text string, cut bool) sqltext.Command {
+	commands := t.commands(text)
 	if len(commands) == 0 || cut && commands[0].Ends() {
 		return sqltext.Other
 	}
