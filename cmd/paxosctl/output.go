@@ -11,6 +11,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/text/width"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -278,11 +279,31 @@ var oneLine = strings.NewReplacer(":\n\t", ": ", "\n\t", "; ", ":\n", ": ", "\n"
 
 // printTable aligns rows, the first of which is the heading.
 func printTable(w io.Writer, rows [][]string) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	var aligned strings.Builder
+	t := tabwriter.NewWriter(&aligned, 0, 0, 2, ' ', 0)
 	for _, row := range rows {
-		if _, err := fmt.Fprintln(t, oneLine.Replace(strings.Join(row, "\t"))); err != nil {
+		if _, err := fmt.Fprintln(t, fillWide(oneLine.Replace(strings.Join(row, "\t")))); err != nil {
 			return err
 		}
 	}
-	return t.Flush()
+	if err := t.Flush(); err != nil {
+		return err
+	}
+	_, err := io.WriteString(w, strings.ReplaceAll(aligned.String(), filler, ""))
+	return err
+}
+
+// filler is a code point that Unicode keeps out of all texts.
+const filler = "\uFFFF"
+
+// fillWide adds a filler to each character that takes two columns of a terminal, because tabwriter counts characters.
+func fillWide(s string) string {
+	var b strings.Builder
+	for _, r := range s {
+		b.WriteRune(r)
+		if kind := width.LookupRune(r).Kind(); kind == width.EastAsianWide || kind == width.EastAsianFullwidth {
+			b.WriteString(filler)
+		}
+	}
+	return b.String()
 }
