@@ -30,7 +30,9 @@ func Peek(ctx context.Context, conn *pgx.Conn, cfg Config, foreign func(schema s
 	d := newDecoder(cfg.Handler, cfg.FragmentBytesMax, newest, 0)
 	d.authentic, d.tagsAllowed, d.foreign = cfg.Authentic, cfg.TagsAllowed, foreign
 	err = pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
-		for name, value := range sqltext.TextFormSettings() {
+		settings := sqltext.TextFormSettings()
+		settings["lc_messages"] = "C" // see TooLarge
+		for name, value := range settings {
 			if _, err := tx.Exec(ctx, "SELECT set_config($1, $2, true)", name, value); err != nil {
 				return err
 			}

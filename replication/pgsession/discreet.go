@@ -3,6 +3,7 @@ package pgsession
 import (
 	"errors"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5/pgconn"
 )
@@ -30,14 +31,18 @@ func (e *told) Error() string { return e.text }
 
 func (e *told) Unwrap() error { return e.error }
 
+// quotes are the quotation marks of PostgreSQL's translations.
+const quotes = `"«»„“”‘’「」`
+
 // withoutValues returns an error's message. PostgreSQL quotes a value there only if the
 // value itself is at fault (class 22). A function can raise any text (class P0).
 func withoutValues(err *pgconn.PgError) string {
 	switch {
 	case strings.HasPrefix(err.Code, "22"):
-		first, last := strings.IndexByte(err.Message, '"'), strings.LastIndexByte(err.Message, '"')
+		first, last := strings.IndexAny(err.Message, quotes), strings.LastIndexAny(err.Message, quotes)
 		if first < last {
-			return err.Message[:first] + `"…"` + err.Message[last+1:]
+			_, size := utf8.DecodeRuneInString(err.Message[last:])
+			return err.Message[:first] + `"…"` + err.Message[last+size:]
 		}
 	case strings.HasPrefix(err.Code, "P0"):
 		return "a function raised an error, whose text is in the server's log"

@@ -5,8 +5,10 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 )
@@ -68,5 +70,16 @@ func TestSessionIsNotAudited(t *testing.T) {
 	}
 	if log != "none" || role != "" {
 		t.Errorf("pgaudit.log = %q, pgaudit.role = %q", log, role)
+	}
+}
+
+func TestValuesAreHiddenInEveryLanguage(t *testing.T) {
+	for _, message := range []string{
+		`ungültige Eingabesyntax für Typ integer: »a "secret"«`, "syntaxe en entrée invalide pour le type integer : « a secret »",
+		`"integer"型の入力構文が不正です: "a secret"`, "无效的类型 integer 输入语法: “a secret”",
+	} {
+		if got := RedactError(&pgconn.PgError{Code: "22P02", Message: message}).Error(); strings.Contains(got, "secret") || !utf8.ValidString(got) {
+			t.Errorf("%s is told as %s", message, got)
+		}
 	}
 }

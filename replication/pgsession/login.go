@@ -173,6 +173,14 @@ func setRemaining(ctx context.Context, conn *pgconn.PgConn, begun map[string]str
 	if begun[eventTriggers] != "" || superuser && v.num >= eventTriggersSince {
 		settings[eventTriggers] = "on"
 	}
+	// Such a database is not replicated, and serves to reach the catalogs that all databases share. Their names and settings
+	// are in UTF-8, so they must not be converted. Translated messages would not be UTF-8 then.
+	if encoding := conn.ParameterStatus("server_encoding"); encoding != "" && encoding != "UTF8" {
+		settings["client_encoding"] = encoding
+		if superuser {
+			settings["lc_messages"] = "C"
+		}
+	}
 	if len(settings) == 0 {
 		return nil
 	}

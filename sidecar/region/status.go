@@ -92,7 +92,7 @@ func (r *Region) reportHealth(name string, now time.Time, p *health.Report) {
 		p.Add(health.RemoteApply, health.Of("commits with synchronous_commit = remote_apply wait for region "+u.region+", which has not applied them", health.ShowStatus))
 	}
 	r.reportLostFeatures(p)
-	p.Add(health.AsyncCommits, health.Of(r.notWaiting.String(), "grep -r 'canceling wait for synchronous replication' /var/log/postgresql"))
+	p.Add(health.AsyncCommits, health.Of(r.notWaiting.String(), "grep -r 'canceling wait for synchronous replication' /var/log/postgresql   # or its translation, if lc_messages is not English"))
 	leader := cmp.Or(r.main.TermRegion(), "LEADER")
 	p.Add(health.StrayRoles, health.Of(r.carried.stray.describe(leader), "psql -h HOST -c 'COMMAND'   # HOST: the server of region "+leader))
 	p.Add(health.StrayRoles, health.Of(r.carried.doubted.String(), "journalctl -u quorate --since -10min"))

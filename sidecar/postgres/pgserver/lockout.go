@@ -3,6 +3,7 @@ package pgserver
 import (
 	"context"
 	"errors"
+	"regexp"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -37,6 +38,9 @@ func LocalCommand(database, statement string) string {
 	return "psql -d " + database + " -c 'SET default_transaction_read_only = off' -c 'SET synchronous_commit = local' -c '" + statement + "'"
 }
 
+// namesMaintenance matches a message in any language that quotes the name of that database.
+var namesMaintenance = regexp.MustCompile(`["«»„“「][ \x{A0}]?` + maintenanceDatabase + `[ \x{A0}]?["«»“”」]`)
+
 // LockoutFix returns what an operator does about a server that refuses the sidecar's login, and "" for any other error.
 func LockoutFix(err error) string {
 	const correctDSN = "correct postgres.dsn in /etc/quorate/region.yaml, then run systemctl restart quorate"
@@ -44,7 +48,7 @@ func LockoutFix(err error) string {
 	switch {
 	case !ok:
 		return ""
-	case pg.Code == codeNotAccepting && strings.Contains(pg.Message, `"`+maintenanceDatabase+`"`):
+	case pg.Code == codeNotAccepting && namesMaintenance.MatchString(pg.Message):
 		return LocalCommand("template1", "ALTER DATABASE "+maintenanceDatabase+" ALLOW_CONNECTIONS true")
 	case pg.Code == codeWrongPassword:
 		return correctDSN + " # unless PostgreSQL's log says that the password has expired: then extend the role's VALID UNTIL"
@@ -56,6 +60,8 @@ func LockoutFix(err error) string {
 		return "CREATE ROLE NAME SUPERUSER LOGIN PASSWORD 'PASSWORD'; -- as in postgres.dsn in /etc/quorate/region.yaml"
 	case strings.Contains(pg.Message, "not permitted to log in"):
 		return LocalCommand(maintenanceDatabase, "ALTER ROLE NAME LOGIN") + " # with the role of postgres.dsn"
+	case pg.Routine == "InitializeSessionUserId": // one of these two, in another language
+		return LocalCommand(maintenanceDatabase, "ALTER ROLE NAME LOGIN") + " # with the role of postgres.dsn; create that role if it does not exist"
 	}
 	return correctDSN
 }
