@@ -66,6 +66,7 @@ report:
 	@go build -o bin/ ./test/report
 
 versions: setup report
+	@deploy/setup.sh locales
 	@bin/report versions
 
 test-unit: report ## the tests that need no PostgreSQL, with short simulations; again only what has changed

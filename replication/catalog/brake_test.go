@@ -26,7 +26,7 @@ func TestBrake(t *testing.T) {
 		if _, left, err := catalog.FitBrakes(ctx(t), own, on); err != nil || left != 0 {
 			t.Fatalf("%d tables are left: %v", left, err)
 		}
-		const braked = "SELECT coalesce(string_agg(tgrelid::regclass::text, ' ' ORDER BY tgrelid), '') FROM pg_trigger WHERE tgname = 'quorate_brake' AND tgenabled = 'A' AND tgisinternal"
+		const braked = "SELECT coalesce(string_agg(tgrelid::regclass::text, ' ' ORDER BY tgrelid::regclass::text), '') FROM pg_trigger WHERE tgname = 'quorate_brake' AND tgenabled = 'A' AND tgisinternal"
 		if got := query[string](t, app, braked); got != want {
 			t.Fatalf("the tables with a brake are %q, want %q", got, want)
 		}

@@ -113,9 +113,9 @@ func TestRestoreOfAnotherClustersState(t *testing.T) {
 	if err := catalog.PublishApplied(ctx(t), own, "main", 5); err != nil {
 		t.Fatal(err)
 	}
-	restore := exec.Command(filepath.Join(s.BinDir, "psql"), "-q", s.DSN("app"))
+	restore := exec.Command(filepath.Join(s.BinDir, "psql"), "-q", "-v", "VERBOSITY=sqlstate", s.DSN("app"))
 	restore.Stdin = bytes.NewReader(dump)
-	if out, err := restore.CombinedOutput(); err != nil || !bytes.Contains(out, []byte(`schema "quorate" already exists`)) {
+	if out, err := restore.CombinedOutput(); err != nil || !bytes.Contains(out, []byte("42P06")) { // the schema exists already
 		t.Fatalf("%v\n%s", err, out)
 	}
 	if n := query[int](t, own, "SELECT (SELECT count(*) FROM quorate.shard)::int + (SELECT count(*) FROM quorate.log)::int + (SELECT count(*) FROM quorate.confinement)::int"); n != 1 {

@@ -68,7 +68,7 @@ func openFence(ctx context.Context, conn *pgx.Conn, statement, shard string, cou
 		case err == nil && !moved:
 			return fail(ErrStaleBallot)
 		case err == nil:
-			if err := noteOpened(ctx, conn); err != nil {
+			if err := completeOpening(ctx, conn, "SELECT quorate.note_opened()", "UPDATE quorate.open SET counter = counter WHERE false"); err != nil {
 				return fail(err)
 			}
 			return nil
@@ -81,18 +81,24 @@ func openFence(ctx context.Context, conn *pgx.Conn, statement, shard string, cou
 	}
 }
 
-// noteOpenedWithin bounds noteOpened, which ctx does not.
-const noteOpenedWithin = 5 * time.Second
+// completeWithin bounds completeOpening, which ctx does not.
+const completeWithin = 5 * time.Second
 
-// noteOpened completes an opening, also if ctx has ended: clients write already. If it fails, it closes conn.
-func noteOpened(ctx context.Context, conn *pgx.Conn) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), noteOpenedWithin)
+// completeOpening follows the commit of an opening, also if ctx has ended: clients write already. It runs the statement
+// note, unless that is empty. Then it proves that a write passes as a client's would, in a transaction that it rolls back.
+// If it fails, it closes conn.
+func completeOpening(ctx context.Context, conn *pgx.Conn, note, write string) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), completeWithin)
 	defer cancel()
-	_, err := conn.PgConn().Exec(ctx, "SET TRANSACTION READ WRITE; SELECT quorate.note_opened()").ReadAll()
-	if err != nil {
-		conn.Close(ctx)
+	sql := "BEGIN READ WRITE; " + write + "; ROLLBACK"
+	if note != "" {
+		sql = "BEGIN READ WRITE; " + note + "; COMMIT; " + sql
 	}
-	return err
+	if _, err := conn.PgConn().Exec(ctx, sql).ReadAll(); err != nil {
+		conn.Close(ctx)
+		return fmt.Errorf("try a write: %w", err)
+	}
+	return nil
 }
 
 // movement returns the statement that opens or closes a fence; it returns a row if it

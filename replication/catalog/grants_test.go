@@ -99,7 +99,7 @@ func TestPrivilegesAreQuoratesOwn(t *testing.T) {
 	t.Run("no installation without a trial", func(t *testing.T) {
 		postgrestest.Exec(t, usual, "SET LOCAL quorate.bookkeeping = on; REVOKE EXECUTE ON FUNCTION pg_catalog.to_regclass FROM PUBLIC; DELETE FROM quorate.fact_term")
 		err := catalog.Install(ctx(t), usual, catalog.Options{ClusterID: "c", Region: "r1"})
-		if err == nil || !strings.Contains(err.Error(), "permission denied for function to_regclass") {
+		if err == nil || !strings.Contains(err.Error(), "to_regclass") || !strings.Contains(err.Error(), "SQLSTATE 42501") {
 			t.Errorf("no client can write, and Install returns %v", err)
 		}
 	})

@@ -31,6 +31,7 @@ var objectFiles = []string{
 	"level",
 	"dumps",
 	"grants",
+	"counters",
 	"truncation",
 	"lost",
 	"fence",

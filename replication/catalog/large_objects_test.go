@@ -58,7 +58,7 @@ func TestBuiltinsAreWrapped(t *testing.T) {
 	postgrestest.Exec(t, client, writes...)
 	postgrestest.Exec(t, client, "SET ROLE plain; SELECT lo_import('PG_VERSION'); RESET ROLE", "REVOKE EXECUTE ON FUNCTION lo_import(text) FROM plain")
 	for _, call := range []string{"lo_open(5, 0)", "quorate_lo_open(5, 0)", "lo_import('PG_VERSION')", "quorate_lo_import('PG_VERSION')"} {
-		if pg := refused(t, client, "42501", "SET LOCAL ROLE plain; SELECT "+call); !strings.Contains(pg.Message, "for function") {
+		if pg := refused(t, client, "42501", "SET LOCAL ROLE plain; SELECT "+call); !strings.Contains(pg.Message, call[:strings.Index(call, "(")]) {
 			t.Errorf("%s: %s", call, pg.Message)
 		}
 	}

@@ -19,13 +19,13 @@ func TestNoticesComeFromTheList(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if code := regexp.MustCompile(`RAISE INFO[^;]*'QU\d{3}'`).Find(text); code != nil {
+		if code := regexp.MustCompile(`(RAISE INFO|quorate\.tell_gateway\()[^;]*'QU\d{3}'`).Find(text); code != nil {
 			t.Errorf("%s has a code of its own: %s", name, code)
 		}
 		filled.WriteString(sqlnotice.Fill(string(text)))
 	}
 	for code, name := range sqlnotice.Names {
-		if !strings.Contains(filled.String(), "ERRCODE = '"+code+"'") {
+		if !strings.Contains(filled.String(), "ERRCODE = '"+code+"'") && !strings.Contains(filled.String(), "quorate.tell_gateway('"+code+"'") {
 			t.Errorf("no function raises %s", name)
 		}
 	}

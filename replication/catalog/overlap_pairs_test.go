@@ -279,7 +279,7 @@ const overlapCatalogs = `WITH RECURSIVE object (class, id) AS (
 		WHEN 'pg_rewrite' THEN pg_get_ruledef(id) END,
 		ARRAY(SELECT description FROM pg_description WHERE (objoid, classoid) = (id, class) ORDER BY objsubid),
 		ARRAY(SELECT coalesce(pg_describe_object(refclassid, refobjid, refobjsubid), 'a dropped object') FROM pg_depend WHERE (classid, objid) = (class, id) ORDER BY 1)) line
-	WHERE line !~ 'pg_toast|^trigger (RI_|quorate_)'`
+	WHERE line !~ 'pg_toast|(^trigger|トリガ) (RI_|quorate_)'`
 
 func (o *overlapping) sameCatalogs(t *testing.T, after any) {
 	t.Helper()

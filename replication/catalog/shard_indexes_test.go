@@ -58,11 +58,11 @@ func TestShardIndexes(t *testing.T) {
 	captured(t, r.own)
 	t.Run("refused because main could change what they use", func(t *testing.T) {
 		for sql, want := range map[string]string{
-			"CREATE INDEX ON eu.orders (public.plain(item))":                       "with function public.plain(text)",
-			"CREATE INDEX ON eu.orders (eu.through(item))":                         "with function public.plain(text)",
-			"CREATE INDEX ON eu.orders USING gin (item gin_trgm_ops)":              "with operator class public.gin_trgm_ops",
-			"DO $$ BEGIN CREATE INDEX ON eu.orders (public.plain(item)); END $$":   "with function public.plain(text)",
-			"REFRESH MATERIALIZED VIEW eu.wide":                                    "with view public.both_of_them",
+			"CREATE INDEX ON eu.orders (public.plain(item))":                       "public.plain(text)",
+			"CREATE INDEX ON eu.orders (eu.through(item))":                         "public.plain(text)",
+			"CREATE INDEX ON eu.orders USING gin (item gin_trgm_ops)":              "public.gin_trgm_ops",
+			"DO $$ BEGIN CREATE INDEX ON eu.orders (public.plain(item)); END $$":   "public.plain(text)",
+			"REFRESH MATERIALIZED VIEW eu.wide":                                    "public.both_of_them",
 			"DROP INDEX eu.with_plain":                                             "belongs to shard eu",
 			"DROP INDEX CONCURRENTLY eu.with_plain":                                "belongs to shard eu",
 			"DROP INDEX eu.old, shared_id":                                         "belongs to shard eu",

@@ -245,7 +245,13 @@ func (g Gate) Open(ctx context.Context, conn *pgx.Conn, counter, replica int64, 
 		statement = Opening{Counter: counter, Replica: replica, Horizon: horizon}.recordIf(g.Shard,
 			fmt.Sprintf("quorate.move_gate(%s, %s, %d, %d, true)", sqltext.Literal(g.Shard), sqltext.Literal(g.Log), counter, replica))
 	}
-	return g.move(ctx, conn, "open", statement, counter, replica, time.Time{})
+	if err := g.move(ctx, conn, "open", statement, counter, replica, time.Time{}); err != nil {
+		return err
+	}
+	if err := completeOpening(ctx, conn, "", "SELECT quorate.enter("+sqltext.Literal(g.Shard)+", 'UPDATE')"); err != nil {
+		return fmt.Errorf("open the gate of shard %s at ballot %d.%d: %w", g.Shard, counter, replica, err)
+	}
+	return nil
 }
 
 // Close makes this server refuse writes to the shard. When it returns nil, every

@@ -78,7 +78,7 @@ func Check(ctx context.Context, conn *pgx.Conn, o CheckOptions) (ServerInfo, []P
 		add(false, "minor_release", text, "upgrade to PostgreSQL "+mended+" or newer of the same major version")
 	}
 	if info.Encoding != "UTF8" {
-		add(true, "encoding", fmt.Sprintf("database %s has encoding %s", info.Database, info.Encoding), "create it with ENCODING 'UTF8'")
+		add(true, "encoding", fmt.Sprintf("database %s has encoding %s", info.Database, info.Encoding), convertToUTF8)
 	}
 
 	var superuser bool
@@ -317,3 +317,6 @@ func checkNeighbours(ctx context.Context, conn *pgx.Conn, info ServerInfo, scrat
 	}
 	return err
 }
+
+// convertToUTF8 says how a database gets that encoding. PostgreSQL cannot change the one that it has.
+const convertToUTF8 = "dump it with pg_dump --encoding=UTF8, restore that into a database that you create with TEMPLATE template0 ENCODING 'UTF8', and drop the old one"

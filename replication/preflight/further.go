@@ -51,7 +51,7 @@ func checkFurther(ctx context.Context, conn *pgx.Conn, further []string, serves 
 			found = append(found, Problem{Name: name, Text: text, Mend: mend, Fatal: fatal})
 		}
 		if encoding := other.PgConn().ParameterStatus("server_encoding"); encoding != "UTF8" {
-			add(true, "encoding", "it has encoding "+encoding, "create it with ENCODING 'UTF8'")
+			add(true, "encoding", "it has encoding "+encoding, convertToUTF8)
 			return found, nil
 		}
 		if err := checkLoginTriggers(ctx, other, add); err != nil {

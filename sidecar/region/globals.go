@@ -1,6 +1,7 @@
 package region
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -123,6 +124,9 @@ func (c *connection) vet(ctx context.Context) error {
 			c.mu.Notify()
 			c.mu.Unlock()
 			err = v.refresh(ctx, upTo)
+		}
+		if catalog.IsUnreadable(err) {
+			err = cmp.Or(v.endUnreadable(ctx), err)
 		}
 		if ctx.Err() != nil {
 			return nil
@@ -315,7 +319,11 @@ func (v *vetter) refuse(ctx context.Context, waiting []uint64) error {
 	v.mu.Lock()
 	applied := v.conn.region.carried.applied
 	v.mu.Unlock()
-	return v.conn.databases.Refuse(ctx, waiting, applied)
+	refuse := func() error { return v.conn.databases.Refuse(ctx, waiting, applied) }
+	if len(waiting) == 0 {
+		return refuse()
+	}
+	return v.undoingUnreadable(ctx, refuse)
 }
 
 // noteRefused implements database.Config.Refused.

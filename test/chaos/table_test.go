@@ -53,8 +53,8 @@ var mutantsOfOneLog = []mutant{
 		name:   "an open fence counts as closed",
 		breaks: "a region that loses its term just after the fence has opened takes its own commits for divergent",
 		edits: []edit{
-			{"replication/catalog/fence.go", "\t\t\tif err := noteOpened(ctx, conn); err != nil {\n",
-				"\t\t\tif ON && tick.Sleep(ctx, time.Millisecond) != nil {\n\t\t\t\treturn fail(ctx.Err())\n\t\t\t}\n\t\t\tif err := noteOpened(ctx, conn); err != nil {\n"},
+			{"replication/catalog/fence.go", "\t\t\tif err := completeOpening(",
+				"\t\t\tif ON && tick.Sleep(ctx, time.Millisecond) != nil {\n\t\t\t\treturn fail(ctx.Err())\n\t\t\t}\n\t\t\tif err := completeOpening("},
 		},
 		tests: []string{"replication/catalog TestInterruptedOpening"},
 	},

@@ -11,7 +11,7 @@ var mutants = []mutant{
 		name: "names are looked up as another role", dimension: role, seed: 1, failure: `has stopped|differs in`,
 		objects: []overlay.Edit{
 			edit("statement", "WHEN '$user' THEN caller->>'role'", "WHEN '$user' THEN current_user::text"),
-			edit("contents", "IF NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = partition AND NOT c.relispartition AND age(c.xmin) <= 0) THEN", "IF false THEN"),
+			edit("contents", "IF NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = partition AND NOT c.relispartition AND quorate.row_age(c.xmin) <= 0) THEN", "IF false THEN"),
 		},
 	},
 	{

@@ -149,7 +149,7 @@ BEGIN
     ELSIF EXISTS (SELECT FROM pg_class t JOIN pg_namespace n ON n.oid = t.relnamespace JOIN quorate.shard s ON s.apart AND n.nspname = ANY (s.schemas)
                    WHERE t.oid = to_regclass(build->'shape'->>'table')) THEN
         RETURN 'its table has moved to a shard with a log of its own'; -- which this region may lead
-    ELSIF (build->'computed')::boolean AND path ~* ',.*pg_catalog' THEN
+    ELSIF (build->'computed')::boolean AND path ~* ',.*pg_catalog' COLLATE "C" THEN
         RETURN 'its search_path has other schemas before pg_catalog';
     ELSIF EXISTS (SELECT FROM jsonb_array_elements_text(build->'constants') n WHERE NOT EXISTS (
               SELECT FROM pg_type t JOIN pg_type e ON e.oid = coalesce(nullif(t.typelem, 0), t.oid) WHERE t.oid = to_regtype(n) AND t.typtype IN ('b', 'e') AND e.typtype IN ('b', 'e'))) THEN

@@ -32,7 +32,7 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.announce_again() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RAISE INFO USING ERRCODE = /* sqlnotice.Announcement */, MESSAGE = quorate.running_id();
+    PERFORM quorate.tell_gateway(/* sqlnotice.Announcement */, quorate.running_id());
     RETURN NULL;
 END $$;
 
@@ -44,6 +44,12 @@ BEGIN
     END IF;
 END $$;
 
+-- tell_gateway sends a notice to the gateway. Its context quotes the client's statements and is translated, so it may not fit
+-- the client's encoding. That would fail the statement, although the client never gets the notice. Where each
+-- transaction sends one, a client in UTF8 is spared the call.
+CREATE OR REPLACE FUNCTION quorate.tell_gateway(code text, message text) RETURNS void
+LANGUAGE plpgsql SET client_encoding = 'UTF8' AS $$ BEGIN RAISE INFO USING ERRCODE = code, MESSAGE = message; END $$;
+
 -- unmute lets warnings through until the end of the transaction, in a session that has turned them off.
 -- Only a warning says that the wait in COMMIT was cancelled. A gateway asks for this with the setting
 -- quorate.unmutes, and keeps the warnings from its client. The result is empty.
@@ -52,7 +58,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF current_setting('quorate.unmutes', true) = 'on' THEN
         PERFORM set_config('client_min_messages', 'warning', true);
-        RAISE INFO USING ERRCODE = /* sqlnotice.Unmuted */, MESSAGE = 'warning';
+        PERFORM quorate.tell_gateway(/* sqlnotice.Unmuted */, 'warning');
     END IF;
     RETURN '';
 END $$;
@@ -85,7 +91,11 @@ BEGIN
     PERFORM quorate.ensure_function('quorate.tell_id()', format($create$
 CREATE OR REPLACE FUNCTION quorate.tell_id() RETURNS boolean LANGUAGE plpgsql AS $tell$
 BEGIN
-    RAISE INFO USING ERRCODE = /* sqlnotice.Announcement */, MESSAGE = %s;
+    IF pg_catalog.pg_client_encoding() OPERATOR(pg_catalog.=) 'UTF8' THEN
+        RAISE INFO USING ERRCODE = /* sqlnotice.Announcement */, MESSAGE = %1$s;
+    ELSE
+        PERFORM quorate.tell_gateway(/* sqlnotice.Announcement */, %1$s);
+    END IF;
     RETURN true;
 END
 $tell$ $create$, quorate.told_id('send_tag')));
@@ -134,7 +144,7 @@ BEGIN
     END IF;
     IF locks_type THEN
         PERFORM set_config('synchronous_commit', 'local', true), pg_logical_emit_message(true, 'quorate.local.unawaited', '');
-        RAISE INFO USING ERRCODE = /* sqlnotice.LeftWaiting */, MESSAGE = wait;
+        PERFORM quorate.tell_gateway(/* sqlnotice.LeftWaiting */, wait);
     END IF;
 END $$;
 

@@ -26,7 +26,7 @@ DECLARE
     let_go timestamptz;
     clock  float8 := moment;
 BEGIN
-    IF lower(current_setting('quorate.brake', true)) IN ('off', 'false', 'no', '0') THEN
+    IF lower(current_setting('quorate.brake', true) COLLATE "C") IN ('off', 'false', 'no', '0') THEN
         RETURN;
     END IF;
     let_go := least(statement_timestamp() + nullif(current_setting('statement_timeout'), '0')::interval / 4,

@@ -8,7 +8,7 @@ BEGIN
       FROM (SELECT DISTINCT c.classid, c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.object_type IN ('table', 'type')) c, LATERAL (
             SELECT k.*, k.xmin FROM pg_constraint k WHERE c.classid = 'pg_class'::regclass AND k.conrelid = c.objid
             UNION ALL SELECT k.*, k.xmin FROM pg_constraint k WHERE c.classid = 'pg_type'::regclass AND k.contypid = c.objid OFFSET 0) k
-     WHERE k.contype IN ('c', 'f', 'n') AND k.coninhcount = 0 AND age(k.xmin) <= 0;
+     WHERE k.contype IN ('c', 'f', 'n') AND k.coninhcount = 0 AND quorate.row_age(k.xmin) <= 0;
 END $$;
 
 -- take_constraint_names gives these constraints the names that the leader has told. One may need the name that another has.

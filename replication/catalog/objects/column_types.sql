@@ -17,7 +17,7 @@ BEGIN
                             OR coalesce(current_setting('quorate.rewritten', true), '') ~ format('\m%s \d*[13579],', r.oid)) n (is_new)
          WHERE c.classid = 'pg_class'::regclass AND NOT c.in_extension AND r.relkind IN ('r', 'p', 'm', 'c') AND r.relpersistence = 'p'
            AND a.attnum > 0 AND NOT a.attisdropped AND a.attinhcount = 0
-           AND (n.is_new OR age(a.xmin) <= 0)
+           AND (n.is_new OR quorate.row_age(a.xmin) <= 0)
         UNION
         SELECT u.relation, u.name, i.oid, u.named_type FROM used u, LATERAL (SELECT * FROM pg_type y WHERE y.oid = u.type OFFSET 0) y, LATERAL (
             SELECT unnest(ARRAY[y.typbasetype, y.typelem]) AS oid
@@ -27,7 +27,7 @@ BEGIN
     SELECT u.relation::regclass, u.name, u.type::regtype INTO culprit FROM used u
      WHERE CASE WHEN u.type IN ('regproc'::regtype, 'regoper'::regtype) THEN u.named_type IS NULL OR EXISTS (
                SELECT FROM pg_type y WHERE y.oid = u.named_type
-                  AND strpos(lower(quorate.bare(quorate.running_query(tag, context))), lower(ltrim(y.typname, '_'))) > 0 OFFSET 0) END LIMIT 1;
+                  AND strpos(lower(quorate.bare(quorate.running_query(tag, context)) COLLATE "C"), lower(ltrim(y.typname, '_') COLLATE "C")) > 0 OFFSET 0) END LIMIT 1;
     IF FOUND THEN
         RAISE EXCEPTION USING ERRCODE = '0A000',
             MESSAGE = format('cannot replicate %s: column %I of %s would hold values of type %s', tag, culprit.name, culprit.relation, culprit.type),

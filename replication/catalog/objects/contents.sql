@@ -162,12 +162,11 @@ BEGIN
     END;
 END $$;
 
--- new_columns returns the columns that this transaction added to a table, and perhaps a
--- few that others added while it ran.
+-- new_columns returns the columns that this transaction added to a table, or changed.
 CREATE OR REPLACE FUNCTION quorate.new_columns(relation oid) RETURNS SETOF pg_attribute
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT a.* FROM pg_attribute a WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped
-       AND a.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295)
+       AND quorate.is_own(a.xmin)
 $$;
 
 -- function_definition returns the command that creates a function with the values that it has here.
@@ -190,12 +189,12 @@ END $$;
 -- only USING calls.
 CREATE OR REPLACE FUNCTION quorate.with_temporary_functions(statement text) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO' SET extra_float_digits = 3 AS $$
-    SELECT coalesce(string_agg(regexp_replace(pg_get_functiondef(p.oid), '^(CREATE OR REPLACE FUNCTION )\w+', '\1pg_temp') || E';\n', '' ORDER BY p.oid), '') || statement
+    SELECT coalesce(string_agg(regexp_replace(pg_get_functiondef(p.oid), '^(CREATE OR REPLACE FUNCTION )[a-z0-9_]+', '\1pg_temp') || E';\n', '' ORDER BY p.oid), '') || statement
         || coalesce(string_agg(format(E'\n; DROP FUNCTION pg_temp.%I(%s)', p.proname, pg_get_function_identity_arguments(p.oid)), '' ORDER BY p.oid DESC), '')
       FROM pg_proc p
      WHERE p.pronamespace = pg_my_temp_schema() AND p.prokind = 'f'
-       AND EXISTS (SELECT FROM quorate.split(statement) s, regexp_matches(s.bare, '\mpg_temp"?\s*\.\s*("[^"]+"|[[:alpha:]_][[:alnum:]_$]*)', 'gi') f
-                    WHERE p.proname = CASE WHEN f[1] LIKE '"%' THEN btrim(f[1], '"') ELSE lower(f[1]) END)
+       AND EXISTS (SELECT FROM quorate.split(statement) s, regexp_matches(s.bare COLLATE "C", '\mpg_temp"?\s*\.\s*("[^"]+"|(?:[A-Za-z_]|[^\x01-\x7F])(?:[\w$]|[^\x01-\x7F])*)', 'gi') f
+                    WHERE p.proname = CASE WHEN f[1] LIKE '"%' THEN btrim(f[1], '"') ELSE lower(f[1] COLLATE "C") END)
 $$;
 
 -- emptied_first returns those of refills that other regions empty before they run the
@@ -208,7 +207,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
       FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
      WHERE c.oid = ANY (refills) AND (all_of_them OR NOT EXISTS (
                SELECT FROM pg_constraint k JOIN pg_attribute a ON a.attrelid = k.confrelid AND a.attnum = ANY (k.confkey)
-                WHERE k.confrelid = c.oid AND k.conrelid <> c.oid AND a.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295)))
+                WHERE k.confrelid = c.oid AND k.conrelid <> c.oid AND quorate.is_own(a.xmin)))
 $$;
 
 -- detached_partition returns the partition of a DETACH PARTITION … CONCURRENTLY or FINALIZE that has
@@ -216,7 +215,7 @@ $$;
 CREATE OR REPLACE FUNCTION quorate.detached_partition(statement text, path text) RETURNS regclass
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    named     CONSTANT text := (SELECT substring(s.bare FROM '(?i)\mdetach\s+partition\M\s*(\S.*\S|\S)\s*\m(?:concurrently|finalize)$')
+    named     CONSTANT text := (SELECT substring(s.bare COLLATE "C" FROM '(?i)\mdetach\s+partition\M\s*(\S.*\S|\S)\s*\m(?:concurrently|finalize)$')
                                   FROM quorate.split(statement) s LIMIT 1);
     partition regclass;
 BEGIN
@@ -224,7 +223,7 @@ BEGIN
         RETURN NULL;
     END IF;
     partition := quorate.named_relation(named, path);
-    IF NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = partition AND NOT c.relispartition AND age(c.xmin) <= 0) THEN
+    IF NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = partition AND NOT c.relispartition AND quorate.row_age(c.xmin) <= 0) THEN
         RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate DETACH PARTITION: %s is not the name of the partition any more', named),
             HINT = 'Complete the command with FINALIZE, and name the partition with its schema.';
     END IF;
@@ -276,7 +275,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                              CASE WHEN e.extrelocatable OR (SELECT v.schema FROM pg_available_extension_versions v WHERE v.name = e.extname AND v.version = e.extversion) IS NULL
                                   THEN ' SCHEMA ' || e.extnamespace::regnamespace ELSE '' END, e.extversion), '; ' ORDER BY e.oid)
       FROM pg_extension e
-     WHERE e.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295)
+     WHERE quorate.is_own(e.xmin)
 $$;
 
 -- scripted returns the tables of extensions whose rows or columns this transaction changed through

@@ -11,8 +11,8 @@ LANGUAGE plpgsql STABLE ROWS 3 SET search_path = pg_catalog, pg_temp SET standar
 BEGIN
     RETURN QUERY
     SELECT n.class, n.object
-      FROM (SELECT coalesce(replace(w[1], '""', '"'), lower(w[2]))::name AS word, bool_or(w[3] IS NOT NULL) AS called
-              FROM regexp_matches(source, '(?:"((?:[^"\n]|"")+)"|([[:alpha:]_][[:alnum:]_$]*))(\s*(?:\(|/\*|--))?', 'g') w GROUP BY 1) w, LATERAL (
+      FROM (SELECT coalesce(replace(w[1], '""', '"'), lower(w[2] COLLATE "C"))::name AS word, bool_or(w[3] IS NOT NULL) AS called
+              FROM regexp_matches(source, '(?:"((?:[^"\n]|"")+)"|((?:[A-Za-z_]|[^\x01-\x7F])(?:[\w$]|[^\x01-\x7F])*))(\s*(?:\(|/\*|--))?', 'g') w GROUP BY 1) w, LATERAL (
             SELECT 'pg_proc'::regclass::oid, p.oid FROM pg_proc p WHERE w.called AND p.proname = w.word AND p.oid::bigint >= 16384
             UNION ALL
             SELECT 'pg_rewrite'::regclass::oid, unnest(ARRAY(SELECT r.oid FROM pg_rewrite r WHERE r.ev_class = c.oid))
@@ -57,15 +57,15 @@ LANGUAGE sql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp SET jit = off A
         SELECT class, object, '{}'::text[] COLLATE "C", object = ANY (changed)
         UNION
         SELECT n.class, n.object,
-               ARRAY(SELECT unnest(r.fixed) UNION SELECT lower(split_part(c, '=', 1)) FROM pg_proc p, unnest(p.proconfig) c WHERE p.oid = r.object ORDER BY 1),
+               ARRAY(SELECT unnest(r.fixed) UNION SELECT lower(split_part(c, '=', 1) COLLATE "C") FROM pg_proc p, unnest(p.proconfig) c WHERE p.oid = r.object ORDER BY 1),
                r.through OR n.object = ANY (changed)
           FROM reached r, quorate.named_in(quorate.source_of(r.class, r.object)) n)
     SELECT pg_describe_object(r.class, r.object, 0), s.name, r.through
-      FROM reached r, regexp_matches(quorate.source_of(r.class, r.object),
-               $re$\mcurrent_setting"?\s*(?:\(\s*'+([^']*)'+(?:::text)?\s*[,)]|\(|/\*|--)|\mshow\s+"?(\w+"?\."?[\w.]+)$re$, 'gi') m,
-           LATERAL (SELECT lower(replace(coalesce(m[1], m[2]), '"', '')) COLLATE "C") s (name)
+      FROM reached r, regexp_matches(quorate.source_of(r.class, r.object) COLLATE "C",
+               $re$\mcurrent_setting"?\s*(?:\(\s*'+([^']*)'+(?:::text)?\s*[,)]|\(|/\*|--)|\mshow\s+"?((?:\w|[^\x01-\x7F])+"?\."?(?:[\w.]|[^\x01-\x7F])+)$re$, 'gi') m,
+           LATERAL (SELECT lower(replace(coalesce(m[1], m[2]), '"', '') COLLATE "C")) s (name)
      WHERE s.name IS NULL OR strpos(s.name, '.') > 0 AND s.name <> ALL (r.fixed)
-       AND NOT EXISTS (SELECT FROM pg_proc p, unnest(p.proconfig) c WHERE p.oid = r.object AND lower(split_part(c, '=', 1)) = s.name)
+       AND NOT EXISTS (SELECT FROM pg_proc p, unnest(p.proconfig) c WHERE p.oid = r.object AND lower(split_part(c, '=', 1) COLLATE "C") = s.name)
 $$;
 
 -- may_read_settings reports whether settings_read could find something behind one of some objects. It gives up after a few
@@ -97,7 +97,7 @@ BEGIN
             CONTINUE;
         END IF;
         source := quorate.source_of(quorate.class_of(objects[visited]), quorate.id_of(objects[visited]));
-        IF source ~* 'current_setting|show\s' THEN
+        IF source ~* 'current_setting|show\s' COLLATE "C" THEN
             RETURN true;
         END IF;
         objects := objects || ARRAY(SELECT quorate.object_number(n.class, n.object) FROM quorate.named_in(source) n
@@ -161,7 +161,7 @@ BEGIN
     built := ARRAY(SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE tag = 'CREATE INDEX'); -- CONCURRENTLY: in an earlier transaction
     FOR used IN
         SELECT DISTINCT ON (d.refclassid, d.refobjid) d.refclassid, d.refobjid, d.classid, d.objid,
-               d.writer::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295) OR d.objid = ANY (built) AS new
+               quorate.is_own(d.writer) OR d.objid = ANY (built) AS new
           FROM quorate.computed_uses(relations) d ORDER BY d.refclassid, d.refobjid, new DESC
     LOOP
         CONTINUE WHEN changed = '{}' AND NOT used.new;
@@ -185,7 +185,7 @@ DECLARE
 BEGIN
     SELECT s.* INTO culprit
       FROM quorate.split(statement) b,
-           quorate.named_in(substring(b.bare FROM '(?i)^create\s+(?:unique\s+)?index\s+concurrently\M[^(]*(\(.*)$')) n
+           quorate.named_in(substring(b.bare COLLATE "C" FROM '(?i)^create\s+(?:unique\s+)?index\s+concurrently\M[^(]*(\(.*)$')) n
            LEFT JOIN pg_operator o ON n.class = 'pg_operator'::regclass AND o.oid = n.object
            JOIN pg_proc p ON p.oid = coalesce(o.oprcode, n.object) AND p.provolatile = 'i',
            quorate.settings_read(n.class, n.object, '{}') s LIMIT 1;
@@ -213,15 +213,15 @@ BEGIN
         RETURN '{}';
     END IF;
     settings := (SELECT coalesce(jsonb_strip_nulls(jsonb_object_agg(s.setting, current_setting(s.setting, true))), '{}')
-                   FROM quorate.named_in(regexp_replace(evaluated, '(?<=[^\w\s"(),]) (?=[^\w\s"(),])', '', 'g')) n, quorate.settings_read(n.class, n.object, '{}') s
+                   FROM quorate.named_in(regexp_replace(evaluated, '(?<=[\x01-\x7F])(?<=[^\w\s"(),]) (?=[^\w\s"(),])(?=[\x01-\x7F])', '', 'g')) n, quorate.settings_read(n.class, n.object, '{}') s
                   WHERE s.setting NOT LIKE 'quorate.%' AND s.setting NOT IN (SELECT g.name FROM pg_settings g));
     IF lower(evaluated COLLATE "C") !~ '\mcurrent_setting\M' THEN
         RETURN settings;
-    ELSIF statement COLLATE "C" ~* '\mcurrent_setting\s*\(\s*''quorate\.(?!(?:read|commit|shard)'')\w+''(?!\s*,\s*true)' THEN
+    ELSIF statement COLLATE "C" ~* '\mcurrent_setting\s*\(\s*''quorate\.(?!(?:read|commit|shard)'')[a-z0-9_]+''(?!\s*,\s*true)' THEN
         RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = 'cannot replicate a command that reads an internal setting of Quorate, which other regions may lack',
             HINT = 'Pass true as the second argument of current_setting.';
     END IF;
     RETURN settings || (SELECT coalesce(jsonb_strip_nulls(jsonb_object_agg(f[1], current_setting(f[1], true))), '{}')
                           FROM regexp_matches(statement COLLATE "C", 'current_setting\s*\(\s*''([^''.]+\.[^'']+)''', 'gi') f
-                         WHERE f[1] !~* '^quorate\.(?!(?:read|commit|shard)$)');
+                         WHERE f[1] !~* '^quorate\.(?!(?:read|commit|shard)$)' COLLATE "C");
 END $$;

@@ -31,11 +31,10 @@ CREATE OR REPLACE FUNCTION quorate.refuse_renamed(role text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     writer CONSTANT xid := (SELECT r.writer FROM quorate.renamed_unsent() r WHERE r.name = role LIMIT 1);
-    newest CONSTANT xid8 := pg_current_xact_id();
 BEGIN
     IF writer IS NULL THEN
         RETURN;
-    ELSIF pg_xact_status((newest::text::bigint + age(newest::xid) - age(writer))::text::xid8) = 'in progress' THEN
+    ELSIF quorate.is_own(writer) THEN
         RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate a command that names role %I in the transaction that renames a role from or to that name', role),
             HINT = 'Commit the renaming first.';
     END IF;

@@ -66,16 +66,16 @@ DECLARE
     statement text;
     words     text;
 BEGIN
-    FOR statement IN SELECT s.bare FROM quorate.split(query) s WHERE s.bare ~* '^\s*(?:drop|alter)\M.*quorate' LOOP
-        words := regexp_replace(array_to_string(quorate.tokens_of(regexp_replace(statement, '\mu&"', '"', 'gi')), ' '), '"(' || ours || ')"|"[^"]*"', '"\1"', 'g');
+    FOR statement IN SELECT s.bare FROM quorate.split(query) s WHERE s.bare ~* '^\s*(?:drop|alter)\M.*quorate' COLLATE "C" LOOP
+        words := regexp_replace(array_to_string(quorate.tokens_of(regexp_replace(statement COLLATE "C", '\mu&"', '"', 'gi')), ' '), '"(' || ours || ')"|"[^"]*"', '"\1"', 'g');
         words := lower(regexp_replace(regexp_replace(words, '"(' || ours || ')"', '\1', 'g'), '\s*[.]\s*', '.', 'g') COLLATE "C") || ' ';
         CONTINUE WHEN words ~ '^alter (?:table|role|user|database) ';
         -- Expressions and settings change nothing that they name, and a sequence is owned by a column.
         words := regexp_replace(words, ' (?:(?:using|check|where) \(|set default ).*| (?:set|reset|owned by) \S+[.]\S+', ' ', 'g');
         IF words ~ ('[ .]' || ours || '[.]')
-           OR words ~ ('(?:^\w+| in| set| add| drop) schema ' || in_list || ours || ' ')
-           OR words ~ ('(?:^\w+| add| drop) publication ' || in_list || 'quorate ') AND words !~ '^alter subscription '
-           OR words ~ '^\w+ trigger (?:if exists |.* rename to )?quorate_fence '
+           OR words ~ ('(?:^[a-z]+| in| set| add| drop) schema ' || in_list || ours || ' ')
+           OR words ~ ('(?:^[a-z]+| add| drop) publication ' || in_list || 'quorate ') AND words !~ '^alter subscription '
+           OR words ~ '^[a-z]+ trigger (?:if exists |.* rename to )?quorate_fence '
            OR EXISTS (SELECT FROM pg_namespace n, pg_get_userbyid(n.nspowner) owner
                        WHERE n.nspname IN ('quorate', 'quorate_fence') AND words ~ '^drop owned ' AND owner::text = ANY (string_to_array(words, ' '))) THEN
             RETURN true;
@@ -128,11 +128,10 @@ BEGIN
     IF tag = 'REINDEX' OR coalesce(current_setting('quorate.bookkeeping', true), '') = 'on' AND quorate.is_bookkeeping() THEN
         RETURN; -- REINDEX fires events since PostgreSQL 17; each region reindexes by itself
     END IF;
-    IF tag <> 'ALTER TABLE' AND tag ~ '^(DROP|ALTER) ' AND (tag = 'ALTER SCHEMA' OR current_query() ~* '\m(drop|alter)\M.*\mquorate(_fence)?\M') THEN
+    IF tag <> 'ALTER TABLE' AND tag ~ '^(DROP|ALTER) ' AND (tag = 'ALTER SCHEMA' OR current_query() ~* '\m(drop|alter)\M.*\mquorate(_fence)?\M' COLLATE "C") THEN
         -- Check before the command, which removes the objects that a check after it
         -- would need. The first three lines of the context lead here from the event trigger.
-        GET DIAGNOSTICS context = PG_CONTEXT;
-        context := substring(context FROM '^(?:[^\n]*\n){3}(.*)$');
+        context := quorate.english_context(3);
         IF quorate.aims_at_ours(quorate.running_query(tag, context)) THEN
             PERFORM quorate.refuse_ours();
         END IF;
@@ -160,7 +159,7 @@ BEGIN
         END IF;
         -- Compare the query string last: it can be long, and this runs for each command
         -- in it.
-        IF pg_my_temp_schema() = 0 AND NOT opened AND current_query() !~* '\m(temp|temporary|pg_temp)\M' THEN
+        IF pg_my_temp_schema() = 0 AND NOT opened AND current_query() !~* '\m(temp|temporary|pg_temp)\M' COLLATE "C" THEN
             PERFORM quorate.refuse_early(tag);
         END IF;
         IF tag <> 'DROP INDEX' THEN -- with CONCURRENTLY it must be the first to write
@@ -180,7 +179,7 @@ BEGIN
     END IF;
     IF tag = 'CREATE TABLE' THEN
         GET DIAGNOSTICS context = PG_CONTEXT;
-        IF context ~* '\mlike\M' OR current_query() ~* '\mlike\M' THEN -- to settle in vain does no harm
+        IF context ~* '\mlike\M' COLLATE "C" OR current_query() ~* '\mlike\M' COLLATE "C" THEN -- to settle in vain does no harm
             PERFORM quorate.settle_before(tag);
         END IF;
     ELSIF tag IN ('CREATE INDEX', 'COMMENT', 'REFRESH MATERIALIZED VIEW', 'ALTER TABLE', 'ALTER INDEX', 'ALTER MATERIALIZED VIEW') THEN
@@ -272,7 +271,7 @@ DECLARE
 BEGIN
     IF current_setting('quorate.tag', true) <> '' AND prefix <> 'quorate.tag' AND current_setting('quorate.announced', true) <> signer::text THEN
         -- The transaction may commit without an announcement. The gateway must not take its entry for that of a later one.
-        RAISE INFO USING ERRCODE = /* sqlnotice.TagSent */, MESSAGE = signer;
+        PERFORM quorate.tell_gateway(/* sqlnotice.TagSent */, signer::text);
         PERFORM quorate.send_tag();
     END IF;
     SELECT i.ddl_key, i.xmax::text INTO key, replacer FROM quorate.identity i;
@@ -291,15 +290,15 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     for_role CONSTANT text := '\m(?:authorization|granted\s+by|for(?:\s+(?:role|user))?|(?<!\msimilar\s)to'
         || CASE WHEN tag IN ('REVOKE', 'ALTER DEFAULT PRIVILEGES') THEN '|from' WHEN tag = 'DROP OWNED' THEN '|by' ELSE '' END
-        || ')\s+(?:(?:"[^"]*"|[[:alnum:]_$]+)\s*,\s*)*session_user$';
+        || ')\s+(?:(?:"[^"]*"|(?:[\w$]|[^\x01-\x7F])+)\s*,\s*)*session_user$';
     spot     integer := 0;
 BEGIN
     LOOP
-        spot := regexp_instr(statement, '\msession_user(?![\w$])', spot + 1, 1, 0, 'i');
+        spot := regexp_instr(statement COLLATE "C", '\msession_user(?![\w$]|[^\x01-\x7F])', spot + 1, 1, 0, 'i');
         EXIT WHEN spot = 0;
         -- A text that is cut within a comment or quotes is bare only up to their beginning.
         IF (SELECT s.bare FROM quorate.split(left(statement, spot - 1) || 'session_user') WITH ORDINALITY s
-             ORDER BY s.ordinality DESC LIMIT 1) ~* for_role THEN
+             ORDER BY s.ordinality DESC LIMIT 1) ~* for_role COLLATE "C" THEN
             statement := overlay(statement PLACING quote_ident(session_user) FROM spot FOR length('session_user'));
         END IF;
     END LOOP;
@@ -337,7 +336,7 @@ DECLARE
         'default_table_access_method', current_setting('default_table_access_method'),
         'default_toast_compression', current_setting('default_toast_compression')]);
 BEGIN
-    IF statement ~* '\malter\M.*\m(?:using|default|check)\M.*\(' THEN
+    IF statement ~* '\malter\M.*\m(?:using|default|check)\M.*\(' COLLATE "C" THEN
         settings := settings::jsonb || quorate.evaluated_settings(statement);
     END IF;
     clock := quorate.clock_of(statement);

@@ -81,7 +81,7 @@ BEGIN
       INTO objects, lasting, temps, ours, tables, indexes
       FROM (SELECT d.*, CASE
                 WHEN d.schema_name = 'pg_temp' OR d.schema_name IS NULL AND d.object_identity ~ '\mpg_temp\.' THEN 't'
-                WHEN lower(d.object_type) = 'large object' THEN quorate.large_object_kind()
+                WHEN lower(d.object_type COLLATE "C") = 'large object' THEN quorate.large_object_kind()
                 WHEN d.schema_name IN ('quorate', 'quorate_fence') THEN 'q'
                 ELSE 'l' END AS kind
               FROM pg_event_trigger_ddl_commands() d) c;
@@ -195,7 +195,7 @@ BEGIN
     IF quorate.lost_features() <> '{}' THEN PERFORM quorate.require_for_ddl(tag, caller->>'role', NULL); END IF;
     PERFORM quorate.await_namesakes(tag, NULL);
     PERFORM quorate.send_result(tag, caller, c.objid, objects,
-        tag = 'REFRESH MATERIALIZED VIEW' AND concat(context, ' ', current_query()) ~* '\mconcurrently\M'
+        tag = 'REFRESH MATERIALIZED VIEW' AND concat(context, ' ', current_query()) ~* '\mconcurrently\M' COLLATE "C"
         AND quorate.says(quorate.running_query(tag, context), '\mrefresh\s+materialized\s+view\s+concurrently\M'))
       FROM pg_event_trigger_ddl_commands() c;
     PERFORM quorate.record_values(tag, ARRAY(SELECT c.objid FROM pg_event_trigger_ddl_commands() c));
@@ -248,7 +248,7 @@ BEGIN
         RETURN false;
     END IF;
     IF tag IN ('CREATE INDEX', 'CREATE TRIGGER', 'ALTER TABLE') THEN
-        IF tag <> 'ALTER TABLE' OR text_of !~* '\mpartition\M' OR NOT quorate.says(text_of, '\m(attach|detach)\s+partition\M') THEN
+        IF tag <> 'ALTER TABLE' OR text_of !~* '\mpartition\M' COLLATE "C" OR NOT quorate.says(text_of, '\m(attach|detach)\s+partition\M') THEN
             PERFORM quorate.refuse_half_detached(tag);
         END IF;
     END IF;
@@ -315,7 +315,7 @@ BEGIN
         SELECT string_agg(quorate.definition(c.objid), E';\n' ORDER BY c.objid) INTO text_of
           FROM (SELECT DISTINCT d.objid FROM pg_event_trigger_ddl_commands() d WHERE d.object_type = 'foreign table') c;
     END IF;
-    IF tag = 'CREATE TABLE' AND text_of ~* '\mlike\M' THEN
+    IF tag = 'CREATE TABLE' AND text_of ~* '\mlike\M' COLLATE "C" THEN
         PERFORM quorate.refuse_copies(text_of, quorate.path_of(caller));
         IF pg_my_temp_schema() <> 0 AND EXISTS (SELECT FROM quorate.copied_tables(text_of, quorate.path_of(caller)) t
                                                  WHERE (SELECT c.relpersistence FROM pg_class c WHERE c.oid = t.relation) = 't') THEN
@@ -323,10 +323,10 @@ BEGIN
             text_of := quorate.definition(tables[1]); -- LIKE a table that no other region has
         END IF;
     END IF;
-    IF tag IN ('CREATE TABLE', 'ALTER TABLE', 'CREATE FOREIGN TABLE', 'CREATE SCHEMA') AND text_of ~* '\mvalues\M' THEN
+    IF tag IN ('CREATE TABLE', 'ALTER TABLE', 'CREATE FOREIGN TABLE', 'CREATE SCHEMA') AND text_of ~* '\mvalues\M' COLLATE "C" THEN
         text_of := quorate.with_stored_bounds(tag, text_of, quorate.path_of(caller));
     END IF;
-    IF tag IN ('CREATE FUNCTION', 'CREATE PROCEDURE', 'ALTER FUNCTION', 'ALTER PROCEDURE', 'ALTER ROUTINE') AND text_of ~* '\mcurrent\M' THEN
+    IF tag IN ('CREATE FUNCTION', 'CREATE PROCEDURE', 'ALTER FUNCTION', 'ALTER PROCEDURE', 'ALTER ROUTINE') AND text_of ~* '\mcurrent\M' COLLATE "C" THEN
         IF quorate.says(text_of, '\mfrom\s+current\M') THEN
             SELECT coalesce(max(quorate.function_definition(p.oid)), text_of) INTO text_of
               FROM pg_event_trigger_ddl_commands() c JOIN pg_proc p ON p.oid = c.objid AND c.classid = 'pg_proc'::regclass AND p.prokind <> 'a';
@@ -364,7 +364,7 @@ DECLARE
 BEGIN
     effects := '{}';
     IF tag = 'ALTER TABLE' THEN
-        IF text_of ~* '\m(concurrently|finalize)\M' THEN
+        IF text_of ~* '\m(concurrently|finalize)\M' COLLATE "C" THEN
             partition := quorate.detached_partition(text_of, quorate.path_of(caller));
             IF partition IS NOT NULL THEN
                 text_of := quorate.detached(tables[1]::regclass, partition);
@@ -374,16 +374,16 @@ BEGIN
                 RETURN;
             END IF;
         END IF;
-        IF rewritten <> '' OR text_of ~* '\madd\M' THEN
+        IF rewritten <> '' OR text_of ~* '\madd\M' COLLATE "C" THEN
             SELECT * INTO effects, refills FROM quorate.row_effects(caller, text_of, rewritten);
         END IF;
-        IF text_of ~* '\mattach\M' AND quorate.hashed_by_enum(tables[1]) IS NOT NULL THEN
+        IF text_of ~* '\mattach\M' COLLATE "C" AND quorate.hashed_by_enum(tables[1]) IS NOT NULL THEN
             PERFORM quorate.admit_attached(tables[1], quorate.attached_partition(text_of, quorate.path_of(caller)));
         END IF;
-        IF text_of ~* '\mvalidate\M' AND quorate.says(text_of, '\mvalidate\s+constraint\M') THEN
+        IF text_of ~* '\mvalidate\M' COLLATE "C" AND quorate.says(text_of, '\mvalidate\s+constraint\M') THEN
             effects := effects || jsonb_strip_nulls(jsonb_build_object('validated', quorate.validated(tables)));
         END IF;
-        IF pg_my_temp_schema() <> 0 AND text_of ~* '\mpg_temp\M' THEN
+        IF pg_my_temp_schema() <> 0 AND text_of ~* '\mpg_temp\M' COLLATE "C" THEN
             text_of := quorate.with_temporary_functions(text_of);
         END IF;
         text_of := text_of || quorate.identified(tables, text_of, false);
@@ -413,14 +413,14 @@ LANGUAGE plpgsql AS $$
 DECLARE
     relation oid;
 BEGIN
-    IF text_of ~* '\msession_user\M' AND tag ~ '^(?:GRANT|REVOKE|DROP OWNED|ALTER .*|CREATE (?:SCHEMA|POLICY|USER MAPPING))$' THEN
+    IF text_of ~* '\msession_user\M' COLLATE "C" AND tag ~ '^(?:GRANT|REVOKE|DROP OWNED|ALTER .*|CREATE (?:SCHEMA|POLICY|USER MAPPING))$' THEN
         text_of := quorate.with_session_user(tag, text_of);
     END IF;
-    IF tag = 'CREATE INDEX' AND text_of ~* 'concurrently' THEN
+    IF tag = 'CREATE INDEX' AND text_of ~* 'concurrently' COLLATE "C" THEN
         text_of := quorate.without_concurrently(tag, text_of);
     END IF;
     IF tag IN ('CREATE TABLE', 'ALTER TABLE', 'CREATE DOMAIN', 'ALTER DOMAIN')
-       AND (text_of ~* '\m(check|references)\M' OR current_setting('server_version_num')::integer >= 180000) THEN -- from 18 on NOT NULL has names, too
+       AND (text_of ~* '\m(check|references)\M' COLLATE "C" OR current_setting('server_version_num')::integer >= 180000) THEN -- from 18 on NOT NULL has names, too
         SELECT objects || coalesce(string_agg(', ' || json_build_object('type', 'constraint', 'identity', k.name, 'definition', k.definition), ''), '') INTO objects
           FROM quorate.new_constraints() k;
     END IF;
@@ -430,12 +430,12 @@ BEGIN
     IF tag IN ('CREATE TYPE', 'CREATE DOMAIN', 'CREATE EXTENSION', 'ALTER EXTENSION') THEN
         effects := effects || jsonb_strip_nulls(jsonb_build_object('types', quorate.type_numbers(tag)));
     END IF;
-    IF tag = 'ALTER TABLE' AND text_of ~* '\mattach\M' OR tag = 'CREATE INDEX' THEN
+    IF tag = 'ALTER TABLE' AND text_of ~* '\mattach\M' COLLATE "C" OR tag = 'CREATE INDEX' THEN
         IF EXISTS (SELECT FROM pg_event_trigger_ddl_commands() d WHERE (SELECT c.relkind FROM pg_class c WHERE c.oid = d.objid) IN ('p', 'I')) THEN
             effects := effects || coalesce(nullif(jsonb_build_object('parents', quorate.index_parents()), '{"parents": null}'), '{}');
         END IF;
     END IF;
-    IF tag IN ('CREATE TABLE', 'ALTER TABLE') AND text_of ~* '\m(like|partition)\M' THEN -- Too many commands match, which only costs a look.
+    IF tag IN ('CREATE TABLE', 'ALTER TABLE') AND text_of ~* '\m(like|partition)\M' COLLATE "C" THEN -- Too many commands match, which only costs a look.
         effects := effects || jsonb_strip_nulls(jsonb_build_object('numbered', quorate.numbered_indexes(CASE tag WHEN 'CREATE TABLE' THEN tables END)));
     END IF;
     IF virtual THEN
@@ -535,8 +535,8 @@ BEGIN
     IF NOT quorate.admit_ddl(tag, text_of, own_log, traits.derives) THEN
         RETURN;
     END IF;
-    IF (CASE tag WHEN 'CREATE TABLE' THEN text_of ~* '\mlike\M'
-                 ELSE made.indexes IS NOT NULL OR tag = 'ALTER TABLE' AND text_of ~* '\m(?:attach|unique|primary|exclude)\M' END) THEN
+    IF (CASE tag WHEN 'CREATE TABLE' THEN text_of ~* '\mlike\M' COLLATE "C"
+                 ELSE made.indexes IS NOT NULL OR tag = 'ALTER TABLE' AND text_of ~* '\m(?:attach|unique|primary|exclude)\M' COLLATE "C" END) THEN
         IF made.indexes IS NOT NULL OR quorate.says(text_of, '[(,]\s*like\M|\m(?:attach|unique|primary|exclude)\M') THEN
             PERFORM quorate.refuse_unsent(tag, caller, text_of, made.tables, made.indexes);
         END IF;
@@ -548,19 +548,19 @@ BEGIN
 
     IF tag LIKE 'DROP %' AND tag <> 'DROP OWNED' THEN
         text_of := quorate.exact_drop(tag, text_of, names, made.temps);
-    ELSIF tag LIKE 'ALTER %' AND (tag = 'ALTER PUBLICATION' OR text_of ~* '\m(?:rename|schema|attribute)\M') THEN
+    ELSIF tag LIKE 'ALTER %' AND (tag = 'ALTER PUBLICATION' OR text_of ~* '\m(?:rename|schema|attribute)\M' COLLATE "C") THEN
         -- classify_ddl goes by the schema. What has none, or has just left it, is Quorate's if it is hidden in plpgsql.
         PERFORM quorate.refuse_ours() FROM pg_event_trigger_ddl_commands() c WHERE c.objid >= 16384 AND EXISTS (
             SELECT FROM pg_depend d JOIN pg_extension x ON x.tableoid = d.refclassid AND x.oid = d.refobjid
              WHERE d.classid = c.classid AND d.objid = c.objid AND d.deptype IN ('e', 'i') AND x.extname = 'plpgsql' OFFSET 0);
         PERFORM quorate.await_writers(tag, text_of);
     END IF;
-    IF tag IN ('ALTER TABLE', 'ALTER FOREIGN TABLE', 'CREATE VIEW') AND text_of ~* '\m(?:add|replace)\M' THEN
+    IF tag IN ('ALTER TABLE', 'ALTER FOREIGN TABLE', 'CREATE VIEW') AND text_of ~* '\m(?:add|replace)\M' COLLATE "C" THEN
         PERFORM quorate.await_widened();
     ELSIF tag = 'CREATE INDEX' AND current_setting('quorate.overtaken', true) = 'true' THEN
         PERFORM set_config('quorate.overtaken', '', true);
         SELECT b.caller, b.statement INTO caller, text_of FROM quorate.as_built(caller, text_of) b;
-    ELSIF tag = 'CREATE INDEX' AND text_of ~* 'concurrently' AND quorate.may_read_clock(text_of) THEN -- an earlier transaction has read it
+    ELSIF tag = 'CREATE INDEX' AND text_of ~* 'concurrently' COLLATE "C" AND quorate.may_read_clock(text_of) THEN -- an earlier transaction has read it
         SELECT b.caller, b.statement INTO caller, text_of FROM quorate.as_built(caller, text_of) b;
     END IF;
     IF pg_relation_size('quorate.freed_name') > 0 THEN

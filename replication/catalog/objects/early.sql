@@ -53,8 +53,9 @@ DECLARE
     context text;
 BEGIN
     GET DIAGNOSTICS context = PG_CONTEXT;
-    IF (split_part(context, E'\n', 2) !~ '^(PL/pgSQL function .* at COMMIT)?$'
-        OR current_query() ~* '\mconstraints\M' AND quorate.says(current_query(), '\mset\s+constraints\M')
+    context := CASE WHEN strpos(context, E'\n') > 0 THEN quorate.english_context(1) END;
+    IF (split_part(context, E'\n', 1) !~ '^PL/pgSQL function .* at COMMIT$'
+        OR current_query() ~* '\mconstraints\M' COLLATE "C" AND quorate.says(current_query(), '\mset\s+constraints\M')
         OR quorate.may_have_changed_roles()) AND current_setting('synchronous_commit') = 'off' THEN
         PERFORM set_config('synchronous_commit', 'on', true);
     END IF;
@@ -88,10 +89,14 @@ BEGIN
         SET CONSTRAINTS quorate.wait_after_all DEFERRED;
         INSERT INTO quorate.early_commit DEFAULT VALUES RETURNING ctid INTO queued;
         DELETE FROM quorate.early_commit e WHERE e.ctid = queued;
-        RAISE INFO USING ERRCODE = /* sqlnotice.EarlyAsked */, MESSAGE = 'early';
+        IF pg_client_encoding() = 'UTF8' THEN
+            RAISE INFO USING ERRCODE = /* sqlnotice.EarlyAsked */, MESSAGE = 'early';
+        ELSE
+            PERFORM quorate.tell_gateway(/* sqlnotice.EarlyAsked */, 'early');
+        END IF;
         RETURN left(set_config('synchronous_commit', 'off', true) || quorate_pg_logical_emit_message(true, 'quorate.local.unawaited', ''), 0);
     ELSIF NOT quorate.is_further() THEN
-        RAISE INFO USING ERRCODE = /* sqlnotice.EarlyAsked */, MESSAGE = 'wait';
+        PERFORM quorate.tell_gateway(/* sqlnotice.EarlyAsked */, 'wait');
     ELSIF current_setting('quorate.early_told', true) IS DISTINCT FROM 'on' THEN -- no permit ever comes here
         PERFORM set_config('quorate.early_told', 'on', false);
         RAISE WARNING USING MESSAGE = 'quorate.commit = early has no effect in this database: COMMIT waits for a majority',

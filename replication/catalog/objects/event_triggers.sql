@@ -108,10 +108,11 @@ BEGIN
         PERFORM quorate.before_alter(pg_catalog.current_setting('search_path'));
     END IF;
     IF NOT pg_catalog.has_table_privilege('pg_catalog.pg_authid', 'TRUNCATE') THEN -- which only a superuser has; pg_roles may be closed to the role
-        IF pg_catalog.concat(texts, ' ', pg_catalog.current_query()) OPERATOR(pg_catalog.~*) '\mtrigger(\s+all\M|\s*(/\*|--))' THEN
-            texts := quorate.bare(quorate.running_query(TG_TAG, pg_catalog.substring(texts, '\n(.*)$')));
-            PERFORM quorate.loosen(pg_catalog.to_regclass(f[1])) FROM pg_catalog.regexp_matches(texts,
-                '\malter\s+table\s+(?:if\s+exists\s+)?(?:only\s+)?((?:(?:"(?:[^"]|"")+"|[[:alpha:]_][\w$]*)\.)?(?:"(?:[^"]|"")+"|[[:alpha:]_][\w$]*))[\s*][^;]*\mtrigger\s+all\M', 'gi') f;
+        IF pg_catalog.concat(texts, ' ', pg_catalog.current_query()) OPERATOR(pg_catalog.~*) '\mtrigger(\s+all\M|\s*(/\*|--))' COLLATE pg_catalog."C" THEN
+            texts := quorate.english_context(1);
+            texts := quorate.bare(quorate.running_query(TG_TAG, texts));
+            PERFORM quorate.loosen(pg_catalog.to_regclass(f[1])) FROM pg_catalog.regexp_matches(texts COLLATE pg_catalog."C",
+                '\malter\s+table\s+(?:if\s+exists\s+)?(?:only\s+)?((?:(?:"(?:[^"]|"")+"|(?:[A-Za-z_]|[^\x01-\x7F])(?:[\w$]|[^\x01-\x7F])*)\.)?(?:"(?:[^"]|"")+"|(?:[A-Za-z_]|[^\x01-\x7F])(?:[\w$]|[^\x01-\x7F])*))[\s*][^;]*\mtrigger\s+all\M', 'gi') f;
         END IF;
     END IF;
 END $$;

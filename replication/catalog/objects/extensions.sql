@@ -5,7 +5,7 @@ CREATE OR REPLACE FUNCTION quorate.refuse_unworkable_extensions() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     -- CASCADE may have created it.
-    IF EXISTS (SELECT FROM pg_extension e WHERE e.extname = 'timescaledb' AND age(e.xmin) <= 0) THEN
+    IF EXISTS (SELECT FROM pg_extension e WHERE e.extname = 'timescaledb' AND quorate.row_age(e.xmin) <= 0) THEN
         RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = 'cannot replicate extension timescaledb: it creates tables without an event trigger',
             HINT = 'Use partitioned tables instead of hypertables, for example with pg_partman.';
     END IF;

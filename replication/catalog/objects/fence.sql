@@ -105,7 +105,11 @@ DECLARE
     short  CONSTANT text := (SELECT string_agg(format($short$
     IF TG_NARGS OPERATOR(pg_catalog.=) 0 AND TG_OP OPERATOR(pg_catalog.<>) 'TRUNCATE' AND %s THEN
         IF quorate.announces() AND pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.=) '0' THEN
-            RAISE INFO USING ERRCODE = /* sqlnotice.Announcement */, MESSAGE = %s;
+            IF pg_catalog.pg_client_encoding() OPERATOR(pg_catalog.=) 'UTF8' THEN
+                RAISE INFO USING ERRCODE = /* sqlnotice.Announcement */, MESSAGE = %2$s;
+            ELSE
+                PERFORM quorate.tell_gateway(/* sqlnotice.Announcement */, %2$s);
+            END IF;
         END IF;
         RETURN NEW;
     END IF;$short$, format(c.condition, $open$pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started()$open$),
@@ -173,6 +177,11 @@ $fence$ $create$, silent, CASE WHEN beside THEN 'true' ELSE
         INSERT INTO pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
         VALUES ('pg_proc'::regclass, 'quorate_fence.fence()'::regprocedure, 0, 'pg_class'::regclass, 'quorate.opened'::regclass, 0, 'n');
     END IF;
+    -- The sidecar proves with an UPDATE of this table that the fence lets writers pass, before it says that it does.
+    IF NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = 'quorate.open'::regclass AND t.tgname = 'quorate_proof') THEN
+        PERFORM quorate.add_trigger('quorate.open'::regclass, 'quorate_proof', 'quorate_fence.fence()'::regprocedure, 18, 'A'); -- BEFORE UPDATE
+        UPDATE pg_class c SET relhastriggers = true WHERE c.oid = 'quorate.open'::regclass;
+    END IF;
     IF (pg_sequence_last_value('quorate.opened') IS NOT DISTINCT FROM quorate.started())
        <> EXISTS (SELECT FROM quorate.open o WHERE o.shard = quorate.shard() AND o.postmaster_start = pg_postmaster_start_time()) THEN
         PERFORM setval('quorate.opened', 1, false), quorate.note_opened(); -- an earlier version does not reset it
@@ -213,7 +222,7 @@ BEGIN
         RETURN; -- before all else: each statement of replay comes here
     END IF;
     wrote := nullif(current_setting('quorate.wrote', true), '');
-    IF wrote <> quorate.log_of(shard) AND NOT EXISTS (SELECT FROM quorate.shard s WHERE s.name = refuse.shard AND age(s.xmin) < 0) THEN
+    IF wrote <> quorate.log_of(shard) AND NOT EXISTS (SELECT FROM quorate.shard s WHERE s.name = refuse.shard AND quorate.row_age(s.xmin) < 0) THEN
         PERFORM quorate.refuse_second(command, wrote);
     END IF;
     leads := quorate.leader(quorate.log_of(shard));
@@ -392,7 +401,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$ SELECT quorate.guard_by
 CREATE OR REPLACE FUNCTION quorate.admit_ours() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF quorate.is_sidecar() OR current_setting('application_name') ~ '^quorate( |$)' OR current_query() !~* '\m(copy|insert\s+into)\s+quorate\.' THEN
+    IF quorate.is_sidecar() OR current_setting('application_name') ~ '^quorate( |$)' OR current_query() !~* '\m(copy|insert\s+into)\s+quorate\.' COLLATE "C" THEN
         RETURN NEW;
     END IF;
     RETURN CASE WHEN NOT quorate.says(current_query(), '\m(copy|insert\s+into)\s+quorate\.') THEN NEW END;

@@ -64,11 +64,11 @@ LANGUAGE plpgsql STABLE AS $$
 DECLARE
     tokens CONSTANT text[] := quorate.tokens_of(replace(quorate.bare(statement), '::', ' % '));
 BEGIN
-    IF search_path ~* ',.*pg_catalog' OR array_to_string(tokens, ',') ~ ' % ' THEN -- or a name in quotes has two colons
+    IF search_path ~* ',.*pg_catalog' COLLATE "C" OR array_to_string(tokens, ',') ~ ' % ' THEN -- or a name in quotes has two colons
         RETURN quorate.tokens_of(statement);
     END IF;
     RETURN ARRAY(SELECT t.token FROM (
-        SELECT u.token, lower(lag(u.token) OVER w) AS before, lower(lead(u.token) OVER w) AS after FROM unnest(tokens) WITH ORDINALITY u (token, place) WINDOW w AS (ORDER BY u.place)) t
+        SELECT u.token, lower(lag(u.token COLLATE "C") OVER w) AS before, lower(lead(u.token COLLATE "C") OVER w) AS after FROM unnest(tokens) WITH ORDINALITY u (token, place) WINDOW w AS (ORDER BY u.place)) t
          WHERE t.token NOT IN ('(', ')', ',', '%') AND (t.after = '(' OR t.before = '%' OR t.before = 'as' AND t.after IN (')', 'array')));
 END $$;
 
@@ -182,7 +182,7 @@ BEGIN
         SELECT quorate.object_number(m.classid, m.objid) FROM pg_extension e, LATERAL (
             SELECT e.tableoid, e.oid UNION ALL
             SELECT d.classid, d.objid FROM pg_depend d WHERE d.refclassid = e.tableoid AND d.refobjid = e.oid AND d.deptype = 'e') m (classid, objid)
-         WHERE age(e.xmin) <= 0);
+         WHERE quorate.row_age(e.xmin) <= 0);
 END $$;
 
 -- new_dependencies follows what this transaction has written to pg_depend, from some objects to their parts. used lists what any of
@@ -476,7 +476,7 @@ BEGIN
                            AND (size > 1 OR has_schema_privilege(role, to_regnamespace(quote_ident(s)), 'USAGE')) LIMIT 1) r (schema, key);
     END IF;
     -- A plain GRANT on a table changes nothing for grants on its columns.
-    IF (tag = 'REVOKE' OR 'option' = ANY (words)) AND regexp_replace(privileges, '^grant option for|(?:all )?\w+ \([^)]*\)', '', 'g') ~ '\w' THEN
+    IF (tag = 'REVOKE' OR 'option' = ANY (words)) AND regexp_replace(privileges, '^grant option for|(?:all )?[a-z]+ \([^)]*\)', '', 'g') ~ '[a-z]' THEN
         reads := reads || quorate.keys_of('the column privileges on', targets);
         writes := writes || quorate.keys_of('the privileges on', targets);
     END IF;

@@ -473,7 +473,7 @@ DECLARE
     named  record;
 BEGIN
     FOR named IN SELECT a.oid, a.rolname FROM pg_authid a
-                  WHERE a.oid >= 16384 AND (a.rolname = caller OR strpos(folded, lower(replace(a.rolname::text, '"', '""'))) > 0) ORDER BY a.oid LOOP
+                  WHERE a.oid >= 16384 AND (a.rolname = caller OR strpos(folded, lower(replace(a.rolname::text, '"', '""') COLLATE "C")) > 0) ORDER BY a.oid LOOP
         IF named.rolname <> caller AND strpos(command, '"' || replace(named.rolname::text, '"', '""') || '"') = 0 THEN
             words := coalesce(words, regexp_split_to_array(folded, '[\x01-\x23\x25-\x2F\x3A-\x40\x5B-\x5E\x60\x7B-\x7F]+')); -- what no name has without quotes
             CONTINUE WHEN named.rolname::text <> ALL (words);

@@ -8,8 +8,8 @@ CREATE OR REPLACE FUNCTION quorate.may_take_long(bytes numeric, statement text, 
 LANGUAGE plpgsql STABLE AS $$
 BEGIN
     RETURN bytes >= 8 << 20 OR bytes > 0 AND (
-        EXISTS (SELECT FROM regexp_matches(statement, '(?:"([^"]+)"|([[:alpha:]_][[:alnum:]_$]*))\s*\(', 'g') f,
-                            LATERAL (SELECT FROM pg_proc p WHERE p.proname = coalesce(f[1], lower(f[2]))::name AND p.oid >= 16384 LIMIT 1) called)
+        EXISTS (SELECT FROM regexp_matches(statement, '(?:"([^"]+)"|((?:[A-Za-z_]|[^\x01-\x7F])(?:[\w$]|[^\x01-\x7F])*))\s*\(', 'g') f,
+                            LATERAL (SELECT FROM pg_proc p WHERE p.proname = coalesce(f[1], lower(f[2] COLLATE "C"))::name AND p.oid >= 16384 LIMIT 1) called)
         OR EXISTS (SELECT FROM pg_index i, LATERAL (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = i.indexrelid
                                                        AND d.refclassid = 'pg_proc'::regclass AND d.refobjid >= 16384 LIMIT 1) called
                     WHERE i.indrelid = rewritten));
@@ -42,7 +42,7 @@ DECLARE
     relation regclass;
     kind     "char";
 BEGIN
-    IF target.name IS NULL OR target.online OR statement ~* 'u&"' THEN
+    IF target.name IS NULL OR target.online OR statement ~* 'u&"' COLLATE "C" THEN
         RETURN NULL;
     END IF;
     relation := quorate.named_relation(target.name, quorate.path_of(caller));
@@ -135,6 +135,6 @@ BEGIN
     RETURN NOT EXISTS (SELECT FROM jsonb_to_recordset(told) t (type text, identity text, definition text) WHERE NOT CASE t.type
         WHEN 'index' THEN EXISTS (SELECT FROM pg_index i WHERE i.indexrelid = to_regclass(t.identity) AND i.indrelid = to_regclass(indexed) AND i.indexrelid <> ALL (before))
         WHEN 'constraint' THEN EXISTS (SELECT FROM pg_constraint k WHERE k.conname = t.identity::name
-                                          AND CASE WHEN age(k.xmin) <= 0 THEN pg_get_constraintdef(k.oid) = t.definition END)
+                                          AND CASE WHEN quorate.row_age(k.xmin) <= 0 THEN pg_get_constraintdef(k.oid) = t.definition END)
         ELSE false END);
 END $$;

@@ -17,7 +17,7 @@ BEGIN
         RETURN;
     END IF;
     PERFORM set_config('quorate.index_build', '', false); -- of one that failed
-    IF current_query() ~* '\mconcurrently\M' AND quorate.says(current_query(), '\mindex\s+concurrently\M') THEN
+    IF current_query() ~* '\mconcurrently\M' COLLATE "C" AND quorate.says(current_query(), '\mindex\s+concurrently\M') THEN
         PERFORM quorate.refuse_concurrent_build(current_query());
         IF quorate.sends_unfinished() THEN
             PERFORM quorate.await_first_commit();
@@ -79,7 +79,7 @@ BEGIN
         EXECUTE format('SELECT o.xmin FROM %s o WHERE o.oid = $1 FOR KEY SHARE', used.catalog) INTO writer USING used.id;
         writers := writers || writer;
     END LOOP;
-    RETURN EXISTS (SELECT FROM unnest(writers || ARRAY(SELECT n.xmin FROM pg_namespace n WHERE n.nspname !~ '^pg_')) w WHERE age(w) <= age(horizon));
+    RETURN EXISTS (SELECT FROM unnest(writers || ARRAY(SELECT n.xmin FROM pg_namespace n WHERE n.nspname !~ '^pg_')) w WHERE quorate.row_age(w) <= age(horizon));
 END $$;
 
 -- as_built returns the command of a build that was overtaken, with the present names. Another role
@@ -205,7 +205,7 @@ CREATE OR REPLACE FUNCTION quorate.mended_indexes() RETURNS TABLE (index oid, co
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO' SET extra_float_digits = 3 AS $$
     SELECT i.indexrelid, jsonb_build_object('schema', n.nspname, 'name', c.relname, 'definition', pg_get_indexdef(i.indexrelid),
                                             'comment', obj_description(c.oid, 'pg_class'))
-      FROM quorate.failed_build() b JOIN pg_class c ON c.relkind = 'i' AND age(c.xmin) <= age(b::xid) AND c.relpersistence = 'p'
+      FROM quorate.failed_build() b JOIN pg_class c ON c.relkind = 'i' AND quorate.row_age(c.xmin) <= age(b::xid) AND c.relpersistence = 'p'
       JOIN pg_index i ON i.indexrelid = c.oid AND i.indisvalid AND i.indislive
       JOIN pg_namespace n ON n.oid = c.relnamespace
      WHERE n.nspname NOT IN ('pg_toast', 'quorate') AND c.relname !~ '^quorate_ahead_[0-9a-f]{32}$'
@@ -225,7 +225,7 @@ DECLARE
 BEGIN
     IF EXISTS (SELECT FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid JOIN pg_namespace n ON n.oid = c.relnamespace
                 WHERE (NOT i.indisvalid OR EXISTS (SELECT FROM quorate.shard s WHERE s.apart AND n.nspname = ANY (s.schemas)))
-                  AND c.relkind = 'i' AND age(c.xmin) <= age(failed::xid)) THEN
+                  AND c.relkind = 'i' AND quorate.row_age(c.xmin) <= age(failed::xid)) THEN
         UPDATE quorate.index_build b SET sent = b.sent || ARRAY(SELECT m.index FROM quorate.mended_indexes() m)
          WHERE b.xid = failed AND EXISTS (SELECT FROM quorate.mended_indexes());
     ELSE

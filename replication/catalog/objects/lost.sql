@@ -72,9 +72,9 @@ BEGIN
         RETURN;
     END IF;
     GET DIAGNOSTICS context = PG_CONTEXT;
-    IF pg_my_temp_schema() = 0 AND concat_ws(' ', context, current_query()) !~* '\m(temp|temporary|pg_temp)\M'
+    IF pg_my_temp_schema() = 0 AND concat_ws(' ', context, current_query()) !~* '\m(temp|temporary|pg_temp)\M' COLLATE "C"
        OR tag IN ('CREATE EXTENSION', 'ALTER EXTENSION', 'DROP OWNED')
-       OR tag IN ('CREATE INDEX', 'DROP INDEX', 'ALTER TABLE') AND current_query() ~* '\mconcurrently\M'
+       OR tag IN ('CREATE INDEX', 'DROP INDEX', 'ALTER TABLE') AND current_query() ~* '\mconcurrently\M' COLLATE "C"
           AND quorate.says(current_query(), '\mconcurrently\M') THEN
         PERFORM quorate.require_for_ddl(tag, role, NULL);
     END IF;

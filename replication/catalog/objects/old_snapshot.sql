@@ -77,7 +77,7 @@ BEGIN
               OR EXISTS (SELECT FROM quorate.new_columns(tables[1]) a WHERE a.atthasmissing OR EXISTS (SELECT FROM pg_class c WHERE c.oid = a.attrelid AND c.relkind = 'p'));
     END IF;
     IF tag <> 'ALTER TABLE' OR NOT fills THEN
-        RETURN CASE WHEN tag IN ('CREATE TABLE', 'ALTER TABLE') AND statement ~* '\mvalues\M' THEN keys END;
+        RETURN CASE WHEN tag IN ('CREATE TABLE', 'ALTER TABLE') AND statement ~* '\mvalues\M' COLLATE "C" THEN keys END;
     END IF;
     members := ARRAY(SELECT f FROM quorate.family(tables) f);
     FOREACH relation IN ARRAY members LOOP

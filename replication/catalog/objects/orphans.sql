@@ -25,7 +25,7 @@ BEGIN
     FOR item IN
         SELECT d.classid, d.objid FROM pg_namespace n,
                LATERAL (SELECT d.classid, d.objid, d.xmin FROM pg_depend d WHERE d.refclassid = 'pg_namespace'::regclass AND d.refobjid = n.oid OFFSET 0) d
-         WHERE n.nspname ~ '^pg_temp_' AND pg_is_other_temp_schema(n.oid) AND age(d.xmin) > age(horizon)
+         WHERE n.nspname ~ '^pg_temp_' AND pg_is_other_temp_schema(n.oid) AND quorate.row_age(d.xmin) > age(horizon)
          ORDER BY (SELECT c.relkind IN ('r', 'S') FROM pg_class c WHERE c.tableoid = d.classid AND c.oid = d.objid) IS TRUE
     LOOP
         EXIT WHEN (SELECT count(*) FROM pg_locks l WHERE l.pid = pg_backend_pid()) > room;

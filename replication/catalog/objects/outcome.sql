@@ -166,7 +166,7 @@ BEGIN
         RETURN 'unsettled';
     ELSIF became = 'committed' THEN
         -- The repair's own transaction wrote its row.
-        SELECT max(r.at) INTO repaired FROM quorate.repair r WHERE age(r.xmin) BETWEEN 0 AND age(outcome_here.xid::xid);
+        SELECT max(r.at) INTO repaired FROM quorate.repair r WHERE quorate.row_age(r.xmin) BETWEEN 0 AND age(outcome_here.xid::xid);
         IF repaired IS NOT NULL THEN -- quorate.log may still show the commit, or a successor
             RETURN CASE WHEN repaired > clock_timestamp() - interval '10 seconds' THEN 'unsettled' ELSE 'unknown' END;
         END IF;

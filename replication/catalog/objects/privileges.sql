@@ -8,13 +8,13 @@ DROP FUNCTION IF EXISTS quorate.new_privileges();
 CREATE OR REPLACE FUNCTION quorate.new_acl(class oid, object oid) RETURNS TABLE (kind text, letter "char", owner oid, acl aclitem[])
 LANGUAGE sql STABLE AS $$
     SELECT CASE c.relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, CASE c.relkind WHEN 'S' THEN 's' ELSE 'r' END::"char", c.relowner, c.relacl
-      FROM pg_catalog.pg_class c WHERE class = 'pg_catalog.pg_class'::regclass AND c.oid = object AND c.relkind IN ('r', 'p', 'v', 'm', 'f', 'S') AND age(c.xmin) <= 0
+      FROM pg_catalog.pg_class c WHERE class = 'pg_catalog.pg_class'::regclass AND c.oid = object AND c.relkind IN ('r', 'p', 'v', 'm', 'f', 'S') AND quorate.row_age(c.xmin) <= 0
     UNION ALL
-    SELECT 'ROUTINE', 'f', p.proowner, p.proacl FROM pg_catalog.pg_proc p WHERE class = 'pg_catalog.pg_proc'::regclass AND p.oid = object AND age(p.xmin) <= 0
+    SELECT 'ROUTINE', 'f', p.proowner, p.proacl FROM pg_catalog.pg_proc p WHERE class = 'pg_catalog.pg_proc'::regclass AND p.oid = object AND quorate.row_age(p.xmin) <= 0
     UNION ALL
-    SELECT 'TYPE', 'T', t.typowner, t.typacl FROM pg_catalog.pg_type t WHERE class = 'pg_catalog.pg_type'::regclass AND t.oid = object AND t.typisdefined AND age(t.xmin) <= 0
+    SELECT 'TYPE', 'T', t.typowner, t.typacl FROM pg_catalog.pg_type t WHERE class = 'pg_catalog.pg_type'::regclass AND t.oid = object AND t.typisdefined AND quorate.row_age(t.xmin) <= 0
     UNION ALL
-    SELECT 'SCHEMA', 'n', n.nspowner, n.nspacl FROM pg_catalog.pg_namespace n WHERE class = 'pg_catalog.pg_namespace'::regclass AND n.oid = object AND age(n.xmin) <= 0
+    SELECT 'SCHEMA', 'n', n.nspowner, n.nspacl FROM pg_catalog.pg_namespace n WHERE class = 'pg_catalog.pg_namespace'::regclass AND n.oid = object AND quorate.row_age(n.xmin) <= 0
 $$;
 
 -- owner_grants lists what the owner has granted. A grantee is the quoted name of a role or PUBLIC. It is

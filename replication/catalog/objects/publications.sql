@@ -63,7 +63,7 @@ BEGIN
       FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
       LEFT JOIN pg_inherits i ON i.inhrelid = c.oid AND c.relispartition
       LEFT JOIN LATERAL (SELECT format('%I.%I', s.nspname, t.relname) FROM pg_class t JOIN pg_namespace s ON s.oid = t.relnamespace
-                          WHERE t.oid = i.inhparent ORDER BY age(t.xmin), age(s.xmin) LIMIT 1) parent (name) ON true
+                          WHERE t.oid = i.inhparent ORDER BY quorate.row_age(t.xmin), quorate.row_age(s.xmin) LIMIT 1) parent (name) ON true
       LEFT JOIN (SELECT r.prrelid, array_agg(ROW(r.oid, p.pubname) ORDER BY r.oid) AS members
                    FROM pg_publication_rel r JOIN pg_publication p ON p.oid = r.prpubid
                   WHERE among IS NULL OR r.prrelid = ANY (among) GROUP BY r.prrelid) m ON m.prrelid = c.oid
@@ -71,7 +71,7 @@ BEGIN
                   WHERE (among IS NULL OR a.attrelid = ANY (among)) AND (a.attisdropped OR a.attgenerated <> '') GROUP BY a.attrelid) u ON u.attrelid = c.oid
      WHERE (among IS NULL OR c.oid = ANY (among)) AND c.oid >= 16384 AND n.nspname NOT IN ('quorate', 'information_schema')
        AND (c.relkind = 'r' AND c.relpersistence = 'p' OR c.relkind = 'p' AND c.relpersistence <> 't')
-     ORDER BY c.oid, age(c.xmin);
+     ORDER BY c.oid, quorate.row_age(c.xmin);
 END $$;
 
 -- table_facts returns the facts of some tables or, for null, of all. Row filters are written with
@@ -108,7 +108,7 @@ BEGIN
         'row_security', nullif(c.relrowsecurity, false),
         'exempt', CASE WHEN c.relrowsecurity AND NOT c.relforcerowsecurity THEN pg_get_userbyid(c.relowner) END))
       FROM quorate.table_digests(among) d,
-           LATERAL (SELECT * FROM pg_class v WHERE v.oid = d.object ORDER BY age(v.xmin) LIMIT 1) c JOIN pg_namespace n ON n.oid = c.relnamespace;
+           LATERAL (SELECT * FROM pg_class v WHERE v.oid = d.object ORDER BY quorate.row_age(v.xmin) LIMIT 1) c JOIN pg_namespace n ON n.oid = c.relnamespace;
 END $$;
 
 -- all_facts returns the facts that hold in the current snapshot, in the form of a message.

@@ -61,9 +61,9 @@ $$;
 -- transaction has written up to three rows. TRUNCATE or VACUUM FULL may have written the first again.
 CREATE OR REPLACE FUNCTION quorate.age_of_reassignment(class oid, object oid) RETURNS integer
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    SELECT greatest(age(quorate.writer_of(class, object)),
-        (SELECT max(age(t.xmin)) FROM pg_class c JOIN pg_type t ON t.oid = c.reltype WHERE class = 'pg_class'::regclass AND c.oid = object),
-        (SELECT max(age(d.xmin)) FROM pg_shdepend d WHERE d.dbid = (SELECT oid FROM pg_database WHERE datname = current_database())
+    SELECT greatest(quorate.row_age(quorate.writer_of(class, object)),
+        (SELECT max(quorate.row_age(t.xmin)) FROM pg_class c JOIN pg_type t ON t.oid = c.reltype WHERE class = 'pg_class'::regclass AND c.oid = object),
+        (SELECT max(quorate.row_age(d.xmin)) FROM pg_shdepend d WHERE d.dbid = (SELECT oid FROM pg_database WHERE datname = current_database())
             AND d.classid = class AND d.objid = object AND d.objsubid = 0 AND d.deptype = 'o'))
 $$;
 
@@ -73,7 +73,7 @@ $$;
 CREATE OR REPLACE FUNCTION quorate.received(heir oid, oldest integer) RETURNS jsonb
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN count(*) <= quorate.reach_max() THEN coalesce(jsonb_agg(r.key), '[]') END
-      FROM (SELECT p.key FROM quorate.possessions(heir) p WHERE age(p.writer) <= oldest LIMIT quorate.reach_max() + 1) r
+      FROM (SELECT p.key FROM quorate.possessions(heir) p WHERE quorate.row_age(p.writer) <= oldest LIMIT quorate.reach_max() + 1) r
 $$;
 
 -- narrow_reassign hides from REASSIGN OWNED what a role owns beside the objects with these keys.
@@ -127,7 +127,7 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.narrow_drop(statement text, caller text, keys text[]) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET jit = off SET enable_nestloop = off AS $$
     WITH named AS MATERIALIZED (
-        SELECT CASE WHEN lower(w[2]) IN ('current_user', 'current_role') THEN caller ELSE coalesce(replace(w[1], '""', '"'), lower(w[2] COLLATE "C")) END::name AS role
+        SELECT CASE WHEN lower(w[2] COLLATE "C") IN ('current_user', 'current_role') THEN caller ELSE coalesce(replace(w[1], '""', '"'), lower(w[2] COLLATE "C")) END::name AS role
           FROM regexp_matches(statement, '"((?:[^"]|"")+)"|([^\x01-\x23\x25-\x2F\x3A-\x40\x5B-\x5E\x60\x7B-\x7F]+)', 'g') w),
     held AS MATERIALIZED (
         SELECT d.ctid AS place, (SELECT quorate.address_key(a.type, a.object_names, a.object_args) FROM pg_identify_object_as_address(d.classid, d.objid, 0) a) AS key

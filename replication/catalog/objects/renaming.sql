@@ -232,7 +232,7 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.await_namesakes(tag text, statement text) RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
-    names    CONSTANT boolean := tag NOT LIKE 'ALTER %' OR statement ~* '\m(?:rename|schema)\M';
+    names    CONSTANT boolean := tag NOT LIKE 'ALTER %' OR statement ~* '\m(?:rename|schema)\M' COLLATE "C";
     holds    CONSTANT boolean := coalesce(current_setting('quorate.has_dropped', true), '') = 'on';
     made     record;
     naming   oid[];
@@ -251,13 +251,13 @@ BEGIN
             SELECT quorate.class_of(c), quorate.id_of(c) WHERE names
             UNION ALL -- the sequences of new columns, and the new members of an extension
             SELECT d.classid, d.objid FROM pg_depend d
-             WHERE NOT names AND d.refclassid = quorate.class_of(c) AND d.refobjid = quorate.id_of(c) AND d.deptype IN ('a', 'i', 'e') AND age(d.xmin) <= 0
+             WHERE NOT names AND d.refclassid = quorate.class_of(c) AND d.refobjid = quorate.id_of(c) AND d.deptype IN ('a', 'i', 'e') AND quorate.row_age(d.xmin) <= 0
             UNION ALL -- the indexes of partitions
             SELECT p.tableoid, i.indexrelid FROM pg_class p, unnest(quorate.family(p.oid)) member,
-                   LATERAL (SELECT i.indexrelid FROM pg_index i WHERE (i.indrelid = member OR i.indexrelid = member) AND age(i.xmin) <= 0 OFFSET 0) i
+                   LATERAL (SELECT i.indexrelid FROM pg_index i WHERE (i.indrelid = member OR i.indexrelid = member) AND quorate.row_age(i.xmin) <= 0 OFFSET 0) i
              WHERE p.oid = quorate.id_of(c) AND p.relkind IN ('p', 'I')
             UNION ALL -- other indexes that the server does not report
-            SELECT 'pg_class'::regclass::oid, i.indexrelid FROM pg_index i WHERE i.indrelid = quorate.id_of(c) AND age(i.xmin) <= 0 OFFSET 0) o (class, id)
+            SELECT 'pg_class'::regclass::oid, i.indexrelid FROM pg_index i WHERE i.indrelid = quorate.id_of(c) AND quorate.row_age(i.xmin) <= 0 OFFSET 0) o (class, id)
     LOOP
         IF made.identity IS NOT NULL AND quorate.take_freed(quorate.name_hash(made.class, made.identity)) THEN
             naming := naming || quorate.naming_types(made.class);

@@ -108,7 +108,7 @@ END $$;
 -- the refusal, because such code could then obtain any right by asking for it.
 DROP FUNCTION IF EXISTS quorate.run_with_loans(oid, text, text);
 CREATE OR REPLACE FUNCTION quorate.run_with_loans(role oid, path text, statement text, rows bigint) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $$
 DECLARE
     lacks   text[];
     context text;

@@ -56,7 +56,7 @@ DECLARE
     target oid;
 BEGIN
     IF parts IS NULL THEN
-        RETURN CASE WHEN expression !~ ' ' AND expression !~ '^(?:current_\w+|local\w+|\w*user)$' AND quorate.name_of(expression) = altered THEN former END;
+        RETURN CASE WHEN expression !~ ' ' AND expression !~ '^(?:current_[a-z_]+|local[a-z]+|[a-z_]*user)$' AND quorate.name_of(expression) = altered THEN former END;
     END IF;
     within := quorate.converted_type(parts[1], altered, former, path);
     IF expression LIKE '% at time zone' THEN
@@ -242,7 +242,7 @@ DECLARE
     computed oid[];
 BEGIN
     effects := '{}';
-    IF statement ~* '\madd\M(?!\s+(?:constraint|value)\M[^,]*$)' THEN -- ALTER TYPE … CASCADE adds a column to the tables of that type
+    IF statement ~* '\madd\M(?!\s+(?:constraint|value)\M[^,]*$)' COLLATE "C" THEN -- ALTER TYPE … CASCADE adds a column to the tables of that type
         effects := quorate.new_values(ARRAY(
             SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.object_type IN ('table', 'foreign table')
             UNION SELECT d.objid FROM pg_event_trigger_ddl_commands() c, LATERAL (

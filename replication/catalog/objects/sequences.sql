@@ -16,7 +16,7 @@ BEGIN
         SELECT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.object_type = 'sequence' AND c.schema_name <> 'pg_temp'
         UNION -- the commands of a script are in no list
         SELECT s.seqrelid FROM pg_sequence s JOIN pg_class c ON c.oid = s.seqrelid AND c.relpersistence <> 't'
-         WHERE tag = 'ALTER EXTENSION' AND s.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295)
+         WHERE tag = 'ALTER EXTENSION' AND quorate.is_own(s.xmin)
     LOOP
         EXECUTE format('SELECT jsonb_build_object(''name'', $1, ''value'', last_value, ''called'', is_called) FROM %s', relation) INTO state USING relation::text;
         states := coalesce(states, '[]') || state;

@@ -50,11 +50,11 @@ $$;
 CREATE OR REPLACE FUNCTION quorate.target(tag text, query text, OUT name text, OUT online boolean)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    word  CONSTANT text := '(?:"(?:[^"]|"")+"|(?:[[:alpha:]_]|[^\x01-\x7F])(?:[[:alnum:]_$]|[^\x01-\x7F])*)';
+    word  CONSTANT text := '(?:"(?:[^"]|"")+"|(?:[A-Za-z_]|[^\x01-\x7F])(?:[\w$]|[^\x01-\x7F])*)';
     path  CONSTANT text := '(' || word || '(?:\s*\.\s*' || word || ')*)';
     found text[];
 BEGIN
-    SELECT CASE WHEN count(*) = 1 THEN regexp_match(max(s.bare), CASE tag
+    SELECT CASE WHEN count(*) = 1 THEN regexp_match(max(s.bare) COLLATE "C", CASE tag
                WHEN 'CREATE INDEX' THEN '^create\s+(?:unique\s+)?index\s+(concurrently\s+)?(?:if\s+not\s+exists\s+)?(?:' || word || '\s+)?on\s+(?:only\s+)?' || path
                WHEN 'DROP INDEX' THEN '^drop\s+index\s+(concurrently\s+)?(?:if\s+exists\s+)?' || path
                WHEN 'COMMENT' THEN '^comment\s+on\s+index\s+()' || path

@@ -408,7 +408,7 @@ BEGIN
     END IF;
     -- A view takes a name that the shard's leader may give to an index.
     RETURN QUERY SELECT s.name, s.apart, d.object_identity FROM pg_event_trigger_ddl_commands() d JOIN quorate.shard s ON d.schema_name = ANY (s.schemas)
-        JOIN pg_type t ON t.typrelid = d.objid AND t.xmin::text::bigint >= (pg_current_xact_id()::text::bigint & 4294967295) WHERE d.object_type = 'view';
+        JOIN pg_type t ON t.typrelid = d.objid AND quorate.is_own(t.xmin) WHERE d.object_type = 'view';
     -- A change of what is partitioned over such a shard.
     RETURN QUERY SELECT m.apart, true, m.relation::regclass::text FROM quorate.misplaced m WHERE m.apart IS NOT NULL;
     IF tag LIKE 'ALTER %' OR tag = 'CREATE VIEW' THEN -- a change of a row type that its tables use

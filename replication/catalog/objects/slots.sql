@@ -57,7 +57,7 @@ BEGIN
         SELECT d.* FROM (TABLE stand_ins UNION ALL -- the row type of a view, and its array
                          SELECT 'pg_type'::regclass, unnest(ARRAY[t.oid, t.typarray]) FROM stand_ins s
                            JOIN pg_class c ON c.oid = s.objid AND s.classid = 'pg_class'::regclass JOIN pg_type t ON t.oid = c.reltype) o,
-               LATERAL (SELECT * FROM pg_depend d WHERE d.refclassid = o.classid AND d.refobjid = o.objid AND d.deptype = 'n' AND age(d.xmin) <= 0 OFFSET 0) d)
+               LATERAL (SELECT * FROM pg_depend d WHERE d.refclassid = o.classid AND d.refobjid = o.objid AND d.deptype = 'n' AND quorate.row_age(d.xmin) <= 0 OFFSET 0) d)
     SELECT pg_describe_object(u.classid, u.objid, u.objsubid), pg_describe_object(u.refclassid, u.refobjid, 0) INTO lasting, stand_in
       FROM uses u, pg_identify_object(u.classid, u.objid, u.objsubid) i -- a rule, a policy or a default is "… on" or "for" its relation
      WHERE regexp_replace(i.identity, '"[^"]*"', '', 'g') !~ '(^| on |^for )pg_(temp(_[0-9]+)?|quorate_slots)[.]' LIMIT 1;

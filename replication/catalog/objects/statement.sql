@@ -4,6 +4,10 @@
 --
 -- Here and in the other files, functions that run for each command have no search_path
 -- of their own, but that of ddl_end_capture: to set it takes longer than most of them.
+--
+-- Regular expressions, lower and upper go by the database's locale, and PostgreSQL's lexer does not. In Turkish, LIKE is
+-- not like in capitals, and under C no kanji is a letter. So SQL text is folded and matched with COLLATE "C", and each
+-- character outside ASCII, [^\x01-\x7F], counts as a letter. test/rules forbids the other spellings.
 
 -- end_of_statement returns the position of the semicolon that ends the first statement
 -- of a text, as the server's own parser would find it, or 0 if there is none. bare is
@@ -26,7 +30,7 @@ DECLARE
 BEGIN
     ends := strpos(query, ';');
     bare := left(query, ends - 1);
-    IF ends > 0 AND bare !~* $re$['"$/]|--|\m(?:rule|function|procedure)\M$re$ THEN
+    IF ends > 0 AND bare !~* $re$['"$/]|--|\m(?:rule|function|procedure)\M$re$ COLLATE "C" THEN
         RETURN; -- most statements have nothing that could contain another semicolon
     END IF;
     standard := strpos(coalesce(current_setting('quorate.caller', true), ''), '"standard_conforming_strings": "off"') = 0;
@@ -46,16 +50,16 @@ BEGIN
         ELSIF mark ~ '^;' THEN
             -- Only rules and the bodies of functions contain semicolons that do not end
             -- the statement.
-            words := CASE WHEN bare ~* '^\s*create\s+(?:or\s+replace\s+)?(?:rule|function|procedure)\M'
-                     THEN regexp_replace(bare, '"[^"]*"', '', 'g') ELSE '' END;
+            words := CASE WHEN bare ~* '^\s*create\s+(?:or\s+replace\s+)?(?:rule|function|procedure)\M' COLLATE "C"
+                     THEN regexp_replace(regexp_replace(bare, '"[^"]*"', '', 'g'), '[$]|[^\x01-\x7F]', '_', 'g') ELSE '' END;
             IF length(replace(words, '(', '')) >= length(replace(words, ')', ''))
-               AND (words !~* '\mbegin\s+atomic\M' OR
-                    regexp_count(words, '\m(?:begin\s+atomic|case)\M', 1, 'i') <= regexp_count(words, '\mend\M', 1, 'i')) THEN
+               AND (words !~* '\mbegin\s+atomic\M' COLLATE "C" OR
+                    regexp_count(words COLLATE "C", '\m(?:begin\s+atomic|case)\M', 1, 'i') <= regexp_count(words COLLATE "C", '\mend\M', 1, 'i')) THEN
                 ends := spot;
                 RETURN;
             END IF;
             bare := bare || ';';
-        ELSIF mark ~ $re$^[eE]'$re$ AND (spot = 1 OR substr(query, spot - 1, 1) !~ '[[:alnum:]_$]') THEN
+        ELSIF mark ~ $re$^[eE]'$re$ AND (spot = 1 OR substr(query, spot - 1, 1) !~ '[\w$]|[^\x01-\x7F]') THEN
             past := regexp_instr(query, $re$'(?:[^'\\]|\\.)*'$re$, spot, 1, 1);
         ELSIF mark = '/*' THEN
             depth := 1;
@@ -65,9 +69,9 @@ BEGIN
                 depth := depth + CASE WHEN past = 0 THEN 0 WHEN substr(query, past - 2, 2) = '/*' THEN 1 ELSE -1 END;
             END LOOP;
             bare := bare || ' ';
-        ELSIF mark ~ '^\$' AND (spot = 1 OR substr(query, spot - 1, 1) !~ '[[:alnum:]_$]')
-              AND substr(query, spot, 66) ~ '^\$(?:[[:alpha:]_][[:alnum:]_]*)?\$' THEN
-            words := substring(substr(query, spot, 66) FROM '^\$[^$]*\$');
+        ELSIF mark ~ '^\$' AND (spot = 1 OR substr(query, spot - 1, 1) !~ '[\w$]|[^\x01-\x7F]')
+              AND regexp_instr(query, '\$(?:(?![0-9])(?:\w|[^\x01-\x7F])+)?\$|\$', spot, 1, 1) > past THEN
+            words := regexp_substr(query, '\$[^$]*\$', spot);
             past := strpos(substr(query, spot + length(words)), words);
             past := CASE past WHEN 0 THEN 0 ELSE spot + past - 1 + 2 * length(words) END;
         ELSE
@@ -160,7 +164,18 @@ CREATE OR REPLACE FUNCTION quorate.says(query text, pattern text) RETURNS boolea
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on AS $$
 BEGIN
     RETURN regexp_replace(regexp_replace(quorate.bare(query), '"(pg_temp|pg_toast|quorate|quorate_fence)"|"[^"]*"', '"\1"', 'g'),
-                          '[$]|[^\x01-\x7F]', '_', 'g') ~* pattern;
+                          '[$]|[^\x01-\x7F]', '_', 'g') ~* pattern COLLATE "C";
+END $$;
+
+-- english_context returns PG_CONTEXT in English, without its first lines: that of this function, and those of the callers
+-- that lead here from a trigger. It is null if there are no others. Only a superuser may choose the language.
+CREATE OR REPLACE FUNCTION quorate.english_context(callers integer) RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $$
+DECLARE
+    context text;
+BEGIN
+    GET DIAGNOSTICS context = PG_CONTEXT;
+    RETURN substr(context, nullif(regexp_instr(context, E'\n', 1, callers + 1, 1), 0));
 END $$;
 
 -- running_query returns the query string that has the running command. context is as for this_statement.
@@ -177,26 +192,27 @@ LANGUAGE plpgsql IMMUTABLE AS $$
 DECLARE
     words text;
 BEGIN
-    IF upper(left(bare, length(tag) + 1)) = tag || ' ' AND tag ~ '^(?:ALTER|CREATE|DROP) (?:TABLE|INDEX|VIEW|SEQUENCE|TYPE)$' AND strpos(bare, '"') = 0 THEN
-        RETURN tag <> 'CREATE TABLE' OR bare !~* '^[^()]*(?:\([^()]*\)[^()]*)*\mas\M'; -- the most frequent ones
+    bare := regexp_replace(bare, '[$]|[^\x01-\x7F]', '_', 'g');
+    IF upper(left(bare, length(tag) + 1) COLLATE "C") = tag || ' ' AND tag ~ '^(?:ALTER|CREATE|DROP) (?:TABLE|INDEX|VIEW|SEQUENCE|TYPE)$' AND strpos(bare, '"') = 0 THEN
+        RETURN tag <> 'CREATE TABLE' OR bare !~* '^[^()]*(?:\([^()]*\)[^()]*)*\mas\M' COLLATE "C"; -- the most frequent ones
     END IF;
-    words := regexp_replace(upper(left(bare, 200)), '\s+', ' ', 'g');
+    words := regexp_replace(upper(left(bare, 200) COLLATE "C"), '\s+', ' ', 'g');
     IF tag = 'SELECT INTO' THEN
         RETURN words ~ '^[( ]*(?:SELECT|WITH)\M'
-           AND regexp_replace(regexp_replace(bare, '"[^"]*"', '""', 'g'), '\m(?:insert|merge)\s+into\M', '', 'gi') ~* '\minto\M';
+           AND regexp_replace(regexp_replace(bare, '"[^"]*"', '""', 'g'), '\m(?:insert|merge)\s+into\M' COLLATE "C", '', 'gi') ~* '\minto\M' COLLATE "C";
     END IF;
     IF tag IN ('GRANT', 'REVOKE', 'COMMENT', 'SECURITY LABEL') AND words LIKE tag || ' %' THEN
         -- Commands about role memberships, event triggers and objects of the whole server fire no
         -- event trigger. The kind of object follows the first ON, where a table may have the same name.
-        words := substring(regexp_replace(upper(regexp_replace(bare, '"[^"]*"', '""', 'g')), '\s+', ' ', 'g') FROM '\mON\M.*');
+        words := substring(regexp_replace(upper(regexp_replace(bare, '"[^"]*"', '""', 'g') COLLATE "C"), '\s+', ' ', 'g') FROM '\mON\M.*');
         RETURN coalesce(words !~ '^ON (?:DATABASE|TABLESPACE|ROLE|PARAMETER|EVENT TRIGGER)\M(?! ?[,.]| (?:TO|FROM) )', false);
     END IF;
     words := regexp_replace(words, '^CREATE (?:(?:OR REPLACE|GLOBAL|LOCAL|TEMP|TEMPORARY|UNLOGGED|UNIQUE|TRUSTED|PROCEDURAL|RECURSIVE|CONSTRAINT|DEFAULT) )*', 'CREATE ');
     IF tag LIKE 'CREATE TABLE%' AND words ~ '^CREATE TABLE\M' THEN
         -- Before the AS of a query there are only lists without nested parentheses.
-        RETURN tag = CASE WHEN regexp_replace(bare, '"[^"]*"', '""', 'g') ~* '^[^()]*(?:\([^()]*\)[^()]*)*\mas\M' THEN 'CREATE TABLE AS' ELSE 'CREATE TABLE' END;
+        RETURN tag = CASE WHEN regexp_replace(bare, '"[^"]*"', '""', 'g') ~* '^[^()]*(?:\([^()]*\)[^()]*)*\mas\M' COLLATE "C" THEN 'CREATE TABLE AS' ELSE 'CREATE TABLE' END;
     END IF;
-    RETURN words ~ ('^' || tag || '\M') AND NOT (tag LIKE '% OPERATOR' AND words ~ '^\w+ OPERATOR (?:CLASS|FAMILY)\M');
+    RETURN words ~ ('^' || tag || '\M') AND NOT (tag LIKE '% OPERATOR' AND words ~ '^[A-Z]+ OPERATOR (?:CLASS|FAMILY)\M');
 END $$;
 
 -- this_statement returns the text of the DDL command that fired the event trigger.
@@ -211,7 +227,7 @@ DECLARE
 BEGIN
     IF semicolon = 0 OR substr(query, semicolon + 1, 1) = '' THEN -- length() would have to count the characters of a long string
         found := btrim(query, E'; \t\n\r\f');
-        IF quorate.first_word(found) = ANY (CASE tag WHEN 'SELECT INTO' THEN ARRAY['select', 'with'] ELSE ARRAY[lower(split_part(tag, ' ', 1))] END) THEN
+        IF quorate.first_word(found) = ANY (CASE tag WHEN 'SELECT INTO' THEN ARRAY['select', 'with'] ELSE ARRAY[lower(split_part(tag, ' ', 1) COLLATE "C")] END) THEN
             RETURN found;
         END IF;
     ELSIF context = '' THEN
@@ -230,7 +246,7 @@ END $$;
 -- first_word returns the first word of a statement, after comments and parentheses.
 CREATE OR REPLACE FUNCTION quorate.first_word(statement text) RETURNS text
 LANGUAGE plpgsql IMMUTABLE AS
-$$ BEGIN RETURN lower(substring(statement FROM '^(?:[\s(]|--[^\n\r]*[\n\r]|/\*(?:[^*]|\*+[^*/])*\*+/)*([[:alpha:]]+)')); END $$;
+$$ BEGIN RETURN lower(substring(statement FROM '^(?:[\s(]|--[^\n\r]*[\n\r]|/\*(?:[^*]|\*+[^*/])*\*+/)*([A-Za-z]+)') COLLATE "C"); END $$;
 
 -- nested_query returns the query string that the innermost line of a context quotes,
 -- or the statement that it names.
@@ -280,8 +296,8 @@ DECLARE
 BEGIN
     IF place[1] = batch THEN
         here := place[2]::integer;
-    ELSIF query ~* '\m(?:rollback|abort|reset|discard)\M'
-          AND EXISTS (SELECT FROM quorate.split(query) s WHERE s.bare ~* '^(?:rollback|abort|reset\s+all|discard)\M') THEN
+    ELSIF query ~* '\m(?:rollback|abort|reset|discard)\M' COLLATE "C"
+          AND EXISTS (SELECT FROM quorate.split(query) s WHERE s.bare ~* '^(?:rollback|abort|reset\s+all|discard)\M' COLLATE "C") THEN
         here := 0;
     END IF;
     IF here = 0 THEN
@@ -312,7 +328,7 @@ DECLARE
     start integer;
     next  record;
 BEGIN
-    IF query ~* '\mreset\M' AND EXISTS (SELECT FROM quorate.split(query) s WHERE s.bare ~* '^reset\s+all\M') THEN
+    IF query ~* '\mreset\M' COLLATE "C" AND EXISTS (SELECT FROM quorate.split(query) s WHERE s.bare ~* '^reset\s+all\M' COLLATE "C") THEN
         RETURN quorate.only_statement(tag, query);
     END IF;
     FOREACH start IN ARRAY CASE place[1] WHEN batch THEN ARRAY[place[2]::integer, 1] ELSE ARRAY[1] END LOOP
@@ -342,7 +358,7 @@ BEGIN
         names := array(SELECT DISTINCT replace(substring(d.object_identity FROM '("(?:[^"]|"")+"|[^."(]+)(?:\(.*\))?$'), '$', '\$')
                          FROM pg_event_trigger_ddl_commands() d);
         found := array(SELECT s FROM unnest(found) s
-                        WHERE EXISTS (SELECT FROM unnest(names) n WHERE CASE WHEN n LIKE '"%' THEN strpos(s, n) > 0 ELSE s ~* ('\m' || n || '\M') END));
+                        WHERE EXISTS (SELECT FROM unnest(names) n WHERE CASE WHEN n LIKE '"%' THEN strpos(s, n) > 0 ELSE s ~* ('\m' || n || '\M') COLLATE "C" END));
     END IF;
     RETURN CASE cardinality(found) WHEN 1 THEN found[1] END;
 END $$;
@@ -353,7 +369,7 @@ CREATE OR REPLACE FUNCTION quorate.path_of(caller jsonb) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RETURN (SELECT coalesce(string_agg(quote_ident(e.schema), ', ' ORDER BY m.place), '')
-              FROM regexp_matches(caller->>'search_path', '"((?:[^"]|"")*)"|([^\s,]+)', 'g') WITH ORDINALITY m (part, place),
+              FROM regexp_matches(caller->>'search_path', '"((?:[^"]|"")*)"|([^\s,]+)' COLLATE "C", 'g') WITH ORDINALITY m (part, place),
                    coalesce(replace(m.part[1], '""', '"'), lower(m.part[2] COLLATE "C")) w (word),
                    LATERAL (SELECT CASE w.word WHEN '$user' THEN caller->>'role' ELSE w.word END::name) e (schema)
              WHERE e.schema = 'pg_temp' OR has_schema_privilege(caller->>'role', to_regnamespace(quote_ident(e.schema))::oid, 'USAGE'));
@@ -379,9 +395,9 @@ END $$;
 -- copied_tables lists the tables that CREATE TABLE names after LIKE, and whether it copies their indexes.
 CREATE OR REPLACE FUNCTION quorate.copied_tables(statement text, path text) RETURNS TABLE (relation regclass, with_indexes boolean)
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    SELECT quorate.named_relation(f[1], path), f[2] ~* 'including\s+(?:all|indexes)(?!.*excluding\s+(?:all|indexes))'
+    SELECT quorate.named_relation(f[1], path), f[2] ~* 'including\s+(?:all|indexes)(?!.*excluding\s+(?:all|indexes))' COLLATE "C"
       FROM quorate.split(statement) q,
-           regexp_matches(q.bare, '[(,]\s*like\M\s*((?:"(?:[^"]|"")+"|[^\s,()."]+)(?:\s*\.\s*(?:"(?:[^"]|"")+"|[^\s,()."]+))*)((?:\s*\m(?:in|ex)cluding\s+[a-z]+)*)', 'gi') f
+           regexp_matches(q.bare COLLATE "C", '[(,]\s*like(?![\w$]|[^\x01-\x7F])\s*((?:"(?:[^"]|"")+"|[^\s,()."]+)(?:\s*\.\s*(?:"(?:[^"]|"")+"|[^\s,()."]+))*)((?:\s*\m(?:in|ex)cluding\s+[a-z]+)*)', 'gi') f
 $$;
 
 -- lasting_grant returns a GRANT or REVOKE without the temporary objects that it names,
@@ -391,18 +407,19 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     -- The parts are: everything up to ON, the objects, and everything from TO or FROM
     -- on.
-    parts   text[] := (SELECT regexp_match(s.bare, '^((?:"[^"]*"|[^"])*?\mon\M)((?:"[^"]*"|[^"])*?)(\m(?:to|from)\M(?:"[^"]*"|[^"])*)$', 'i') FROM quorate.split(statement) s LIMIT 1);
-    kind    text := coalesce(substring(parts[2] FROM '(?i)^\s*((?:table|sequence|type|domain|function|procedure|routine)\s+)(?=[^\s,.])'), '');
+    parts   text[] := (SELECT regexp_match(s.bare COLLATE "C", '^((?:"[^"]*"|[^"])*?(?<![\w$]|[^\x01-\x7F])on(?![\w$]|[^\x01-\x7F]))((?:"[^"]*"|[^"])*?)'
+                                       '((?<![\w$]|[^\x01-\x7F])(?:to|from)(?![\w$]|[^\x01-\x7F])(?:"[^"]*"|[^"])*)$', 'i') FROM quorate.split(statement) s LIMIT 1);
+    kind    text := coalesce(substring(parts[2] COLLATE "C" FROM '(?i)^\s*((?:table|sequence|type|domain|function|procedure|routine)\s+)(?=[^\s,.])'), '');
     lasting text[] := '{}';
     name    text;
     leaves  boolean := false;
 BEGIN
-    IF parts IS NULL OR parts[2] ~* '^\s*(?:all|schema|foreign|language|large)\s+[^\s,.]' THEN
+    IF parts IS NULL OR parts[2] ~* '^\s*(?:all|schema|foreign|language|large)\s+[^\s,.]' COLLATE "C" THEN
         RETURN statement;
     END IF;
     FOR name IN SELECT btrim(m[1], E' \t\n\r\f') FROM regexp_matches(substr(ltrim(parts[2], E' \t\n\r\f'), length(kind) + 1), '((?:"[^"]*"|\([^)]*\)|[^",(])+)', 'g') m LOOP
-        IF (CASE WHEN kind ~* '^(?:function|procedure|routine)' THEN name ~* '^"?pg_temp'
-                 WHEN kind ~* '^(?:type|domain)' THEN (SELECT t.typnamespace = pg_my_temp_schema() FROM pg_type t WHERE t.oid = (SELECT quorate.named_type(name, path)))
+        IF (CASE WHEN kind ~* '^(?:function|procedure|routine)' COLLATE "C" THEN name ~* '^"?pg_temp' COLLATE "C"
+                 WHEN kind ~* '^(?:type|domain)' COLLATE "C" THEN (SELECT t.typnamespace = pg_my_temp_schema() FROM pg_type t WHERE t.oid = (SELECT quorate.named_type(name, path)))
                  ELSE (SELECT c.relnamespace = pg_my_temp_schema() FROM pg_class c WHERE c.oid = (SELECT quorate.named_relation(name, path))) END) THEN
             leaves := true;
         ELSE
@@ -422,12 +439,12 @@ DECLARE
     before record;
 BEGIN
     LOOP
-        spot := regexp_instr(statement, '\mconcurrently(?![\w$])', spot + 1, 1, 0, 'i');
+        spot := regexp_instr(statement COLLATE "C", '\mconcurrently(?![\w$]|[^\x01-\x7F])', spot + 1, 1, 0, 'i');
         IF spot = 0 THEN
             RETURN statement;
         END IF;
         before := quorate.end_of_statement(left(statement, spot - 1) || ';'); -- which does not end within a comment or quotes
-        IF before.ends > 0 AND before.bare ~* ('^\s*' || replace(tag, ' ', '\s+(?:unique\s+)?') || '\s+$') THEN
+        IF before.ends > 0 AND before.bare ~* ('^\s*' || replace(tag, ' ', '\s+(?:unique\s+)?') || '\s+$') COLLATE "C" THEN
             RETURN overlay(statement PLACING '' FROM spot FOR length('concurrently'));
         END IF;
     END LOOP;
@@ -437,6 +454,6 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.updates_extension(statement text) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN regexp_replace((quorate.end_of_statement(statement)).bare, '(?:u&)?(?:"[^"]*")+(?:\s*uescape)?', ' name ', 'gi')
-        ~* '^\s*alter\s+extension\s+\S+\s+update\M';
+    RETURN regexp_replace((quorate.end_of_statement(statement)).bare COLLATE "C", '(?:u&)?(?:"[^"]*")+(?:\s*uescape)?', ' name ', 'gi')
+        ~* '^\s*alter\s+extension\s+\S+\s+update\M' COLLATE "C";
 END $$;

@@ -32,7 +32,7 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RETURN NOT EXISTS (
         SELECT FROM pg_depend d WHERE d.refclassid = 'pg_type'::regclass AND d.refobjid = ANY (family)
-           AND (age(d.xmin) > 0 -- other sessions know the shell
+           AND (quorate.row_age(d.xmin) > 0 -- other sessions know the shell
                 OR NOT CASE d.classid
                     WHEN 'pg_type'::regclass THEN d.deptype = 'i' -- its array or multirange
                     WHEN 'pg_class'::regclass THEN d.deptype = 'i' -- the attributes of a composite type
@@ -141,7 +141,7 @@ BEGIN
     END IF;
     RETURN (SELECT jsonb_object_agg(concat(n.nspname, '.', t.typname), quorate.type_family(t.oid)::bigint[])
               FROM pg_type t JOIN pg_namespace n ON n.oid = t.typnamespace
-             WHERE t.oid >= (1 << 30) AND age(t.xmin) <= 0 AND (t.typarray <> 0 OR NOT t.typisdefined));
+             WHERE t.oid >= (1 << 30) AND quorate.row_age(t.xmin) <= 0 AND (t.typarray <> 0 OR NOT t.typisdefined));
 END $$;
 
 -- release_labels lets a transaction use a label that it has added to an enum of its own. From
@@ -159,7 +159,7 @@ BEGIN
     -- No command after CREATE TYPE writes the dependency of the array.
     FOR label IN SELECT e.oid, e.enumlabel FROM pg_enum e JOIN pg_type t ON t.oid = e.enumtypid
                    JOIN pg_depend d ON d.classid = 'pg_type'::regclass AND d.objid = t.typarray AND d.deptype = 'i'
-                  WHERE t.oid = type AND CASE WHEN replays THEN age(d.xmin) BETWEEN age(e.xmin) AND 0
+                  WHERE t.oid = type AND CASE WHEN replays THEN quorate.row_age(d.xmin) BETWEEN quorate.row_age(e.xmin) AND 0
                                               ELSE e.xmin = pg_current_xact_id()::xid AND d.xmin = e.xmin END LOOP
         BEGIN
             EXECUTE format('SELECT %L::%s', label.enumlabel, type::regtype);

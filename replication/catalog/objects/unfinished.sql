@@ -156,7 +156,9 @@ END $$;
 -- tables_to_settle lists the tables about which the log is behind. Unless thorough, it looks only at those with a record and
 -- at the newest relations, so that its cost does not grow with their number. REINDEX CONCURRENTLY makes no record.
 CREATE OR REPLACE FUNCTION quorate.tables_to_settle(thorough boolean) RETURNS SETOF oid
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off SET enable_bitmapscan = off AS $$ -- which would read all, and sort
+DECLARE
+    counter CONSTANT oid := quorate.oid_counter();
 BEGIN
     IF thorough THEN
         RETURN QUERY SELECT s.relation FROM (
@@ -166,9 +168,13 @@ BEGIN
     ELSE
         RETURN QUERY SELECT s.relation FROM (
             SELECT u.relation FROM quorate.unfinished u
-            UNION SELECT n.indrelid FROM (SELECT i.indrelid, i.indisvalid FROM pg_index i ORDER BY i.indexrelid DESC LIMIT 64) n WHERE NOT n.indisvalid
+            UNION SELECT n.indrelid FROM (
+                (SELECT i.indrelid, i.indisvalid FROM pg_index i WHERE i.indexrelid <= (SELECT counter) ORDER BY i.indexrelid DESC LIMIT 64) UNION ALL
+                (SELECT i.indrelid, i.indisvalid FROM pg_index i WHERE i.indexrelid > (SELECT counter) ORDER BY i.indexrelid DESC LIMIT 64)) n WHERE NOT n.indisvalid
             UNION SELECT (SELECT i.indrelid FROM pg_index i WHERE i.indexrelid = n.oid)
-                    FROM (SELECT c.oid, c.relname FROM pg_class c ORDER BY c.oid DESC LIMIT 32) n WHERE quorate.is_left_by_reindex(n.relname) OFFSET 0) s
+                    FROM ((SELECT c.oid, c.relname FROM pg_class c WHERE c.oid <= (SELECT counter) ORDER BY c.oid DESC LIMIT 32) UNION ALL
+                          (SELECT c.oid, c.relname FROM pg_class c WHERE c.oid > (SELECT counter) ORDER BY c.oid DESC LIMIT 32)) n
+                   WHERE quorate.is_left_by_reindex(n.relname) OFFSET 0) s
          WHERE quorate.log_is_behind(s.relation) ORDER BY 1;
     END IF;
 END $$;
@@ -272,12 +278,12 @@ BEGIN
     FOR relation IN SELECT quorate.tables_to_settle(strpos(context || current_query(), '_ccnew') > 0
                                                  OR strpos(context || current_query(), '_ccold') > 0) LOOP
         words := coalesce(words, lower(replace(context || current_query(), '""', '"') COLLATE "C"));
-        IF EXISTS (SELECT FROM pg_class c WHERE strpos(words, lower(c.relname::text)) > 0 AND c.oid = ANY (ARRAY(
+        IF EXISTS (SELECT FROM pg_class c WHERE strpos(words, lower(c.relname::text COLLATE "C")) > 0 AND c.oid = ANY (ARRAY(
                 SELECT relation UNION SELECT a.relid FROM pg_partition_ancestors(relation) a UNION SELECT x.object FROM quorate.indexes_of(relation) x))) THEN
             PERFORM quorate.settle_table(relation, false);
         END IF;
     END LOOP;
-    IF tag = 'ALTER TABLE' AND split_part(context, E'\n', 6) = '' AND current_query() ~* '\mconcurrently\M'
+    IF tag = 'ALTER TABLE' AND split_part(context, E'\n', 6) = '' AND current_query() ~* '\mconcurrently\M' COLLATE "C"
        AND quorate.says(current_query(), '\mdetach\s+partition\M[^;]*\mconcurrently\M') THEN
         PERFORM quorate.await_first_commit();
     END IF;
@@ -310,7 +316,7 @@ BEGIN
     IF tag = 'CREATE INDEX' OR tag = 'ALTER TABLE' AND tables IS NOT NULL THEN
         -- Only the tables count in which the transaction has made or attached an index. But a new index with a number
         -- in its name may have given way to that of another table.
-        SELECT CASE WHEN bool_or(c.relname ~ '[0-9]$' AND age(i.xmin) <= 0) THEN involved ELSE coalesce(array_agg(DISTINCT i.indrelid), '{}') END INTO involved
+        SELECT CASE WHEN bool_or(c.relname ~ '[0-9]$' AND quorate.row_age(i.xmin) <= 0) THEN involved ELSE coalesce(array_agg(DISTINCT i.indrelid), '{}') END INTO involved
           FROM pg_index i, LATERAL (SELECT c.relname, c.xmin FROM pg_class c WHERE c.oid = i.indexrelid OFFSET 0) c
          WHERE i.indrelid = ANY (involved) AND CASE WHEN age(c.xmin) <= 0 THEN quorate.is_own(c.xmin) END;
     END IF;

@@ -179,7 +179,7 @@ BEGIN
     FOR relation IN SELECT quorate.tables_to_settle(true) WHERE since IS NOT NULL LOOP
         CONTINUE WHEN quorate.gate(quorate.shard_of(relation)) IS NOT NULL OR quorate.is_in_concurrent_command(relation);
         FOR item IN
-            SELECT x.*, age(i.xmin) < age(since) AS recent, r.state AS recorded FROM quorate.indexes_of(relation) x
+            SELECT x.*, quorate.row_age(i.xmin) < quorate.row_age(since) AS recent, r.state AS recorded FROM quorate.indexes_of(relation) x
               JOIN pg_index i ON i.indexrelid = x.object JOIN pg_class c ON c.oid = x.object
               LEFT JOIN LATERAL ( -- REINDEX CONCURRENTLY gives the name, and with it the record, to the new index
                   SELECT u.state FROM quorate.unfinished u, quorate.indexes_of(u.relation) o

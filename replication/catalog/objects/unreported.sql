@@ -123,8 +123,9 @@ END $$;
 -- first that has something to send.
 DROP FUNCTION IF EXISTS quorate.send_relations(boolean);
 CREATE OR REPLACE FUNCTION quorate.send_relations(thorough boolean, any_log boolean) RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off SET enable_bitmapscan = off AS $$ -- which would read all, and sort
 DECLARE
+    counter  CONSTANT oid := quorate.oid_counter();
     suspects oid[];
     suspect  oid;
     shard    text;
@@ -135,7 +136,11 @@ BEGIN
         suspects := ARRAY(SELECT c.oid FROM pg_class c WHERE c.oid >= 16384 AND c.relkind IN ('r', 'm') AND NOT (c.relhastriggers OR c.relhasindex)
                           UNION SELECT u.relation FROM quorate.unsent u ORDER BY 1);
     ELSE
-        suspects := ARRAY(SELECT c.oid FROM (SELECT n.oid, n.relkind, n.relhastriggers, n.relhasindex, n.relpersistence, n.relnamespace FROM pg_class n ORDER BY n.oid DESC LIMIT 64) c
+        suspects := ARRAY(SELECT c.oid FROM (
+                              (SELECT n.oid, n.relkind, n.relhastriggers, n.relhasindex, n.relpersistence, n.relnamespace FROM pg_class n
+                                WHERE n.oid <= (SELECT counter) ORDER BY n.oid DESC LIMIT 64) UNION ALL
+                              (SELECT n.oid, n.relkind, n.relhastriggers, n.relhasindex, n.relpersistence, n.relnamespace FROM pg_class n
+                                WHERE n.oid > (SELECT counter) ORDER BY n.oid DESC LIMIT 64)) c
                            WHERE c.oid >= 16384 AND c.relkind IN ('r', 'm') AND NOT (c.relhastriggers OR c.relhasindex) AND c.relpersistence <> 't' AND c.relnamespace <> 'quorate'::regnamespace
                           UNION ALL SELECT u.relation FROM quorate.unsent u ORDER BY 1);
     END IF;
@@ -154,7 +159,7 @@ BEGIN
         CONTINUE WHEN quorate.gate(shard) IS NULL; -- another region's to send
         -- An old snapshot would miss rows, unless this transaction has made the relation.
         CONTINUE WHEN current_setting('transaction_isolation') <> 'read committed'
-                  AND NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = suspect AND age(c.xmin) <= age(pg_current_xact_id()::xid));
+                  AND NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = suspect AND quorate.row_age(c.xmin) <= age(pg_current_xact_id()::xid));
         BEGIN
             IF EXISTS (SELECT FROM quorate.shard) THEN
                 PERFORM quorate.enter(shard, 'CREATE TABLE AS');
@@ -189,7 +194,7 @@ BEGIN
         RAISE lock_not_available; -- a client has moved the mark meanwhile
     END IF;
     PERFORM quorate.send_ddl('ALTER ' || kind, jsonb_build_object('role', owner, 'search_path', 'pg_catalog', 'standard_conforming_strings', 'on'),
-        command, json_build_object('type', lower(kind), 'identity', relation::regclass::text)::text, '{}');
+        command, json_build_object('type', lower(kind COLLATE "C"), 'identity', relation::regclass::text)::text, '{}');
     DELETE FROM quorate.reported r USING pg_index i WHERE i.indrelid = send_clustered.relation AND r.relation = i.indexrelid;
     INSERT INTO quorate.reported SELECT i.indexrelid, i.xmin FROM pg_index i WHERE i.indrelid = send_clustered.relation AND i.indisclustered;
 END $$;

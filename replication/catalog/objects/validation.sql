@@ -10,7 +10,7 @@ CREATE OR REPLACE FUNCTION quorate.validated(tables oid[]) RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT jsonb_agg(jsonb_build_object('table', k.conrelid::regclass::text, 'name', k.conname, 'kind', k.contype))
       FROM quorate.family(tables) f JOIN pg_constraint k ON k.conrelid = f JOIN pg_class c ON c.oid = f
-     WHERE k.contype IN ('c', 'f', 'n') AND k.convalidated AND k.conparentid = 0 AND age(k.xmin) <= 0 AND c.relpersistence <> 't'
+     WHERE k.contype IN ('c', 'f', 'n') AND k.convalidated AND k.conparentid = 0 AND quorate.row_age(k.xmin) <= 0 AND c.relpersistence <> 't'
 $$;
 
 -- replay_validated marks the listed constraints valid. If one of them is missing, or is not

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/catalog"
 	"quorate/replication/ownname"
@@ -106,7 +107,7 @@ func reconnection(err error) string {
 	if pgserver.IsCode(err, "3D000") {
 		return pgserver.LocalCommand("postgres", "CREATE DATABASE NAME") + " # unless postgres.dsn has the wrong name"
 	}
-	if pgserver.IsCode(err, "58P01") || pgserver.IsCode(err, "XX000") && strings.Contains(err.Error(), "could not load library") {
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && (pg.Code == "58P01" || pg.Code == "XX000" && pg.Routine == "internal_load_library") {
 		return "systemctl restart postgresql # if its package was upgraded while it ran"
 	}
 	if errors.Is(err, context.DeadlineExceeded) {

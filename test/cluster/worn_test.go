@@ -1,0 +1,87 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/deploy/sandbox"
+	"quorate/sidecar/postgres/pgserver"
+)
+
+// TestWornServers runs a cluster whose servers speak Japanese, and have their database postgres in LATIN1.
+func TestWornServers(t *testing.T) {
+	t.Parallel()
+	c := Start(t, Options{Regions: 3, Worn: true, SteadyLeader: true})
+	leader := c.Leader()
+	c.Exec(leader, "CREATE TABLE orders (id serial PRIMARY KEY)", "CREATE ROLE app", "ALTER ROLE app SET search_path = größe", "COMMENT ON ROLE app IS '表'")
+	c.Exec(leader, `CREATE DATABASE "Größe"`)
+	further := c.In("Größe")
+	further.Exec(leader, "CREATE TABLE sizes AS SELECT 1 AS id")
+
+	const roles = `SELECT string_agg(concat_ws(' ', rolname, rolconfig, shobj_description(oid, 'pg_authid')), '; ' ORDER BY rolname) FROM pg_roles WHERE oid >= 16384`
+	want := query[string](c, leader, roles)
+	rolesAreBack := func(region string) {
+		t.Helper()
+		c.Eventually(time.Minute, "the roles in "+region, func(ctx context.Context) error {
+			got, err := queryIn[string](ctx, c.DSN(region), roles)
+			if err == nil && got != want {
+				err = errors.New("they are " + got)
+			}
+			return err
+		})
+	}
+	for _, region := range []string{leader, c.other(leader)} {
+		rolesAreBack(region)
+		for _, command := range []string{"ALTER ROLE app SET search_path = maße", "CREATE ROLE jürgen", "ALTER ROLE app RENAME TO äpp", "COMMENT ON ROLE app IS 'ü'"} {
+			conn, err := pgx.Connect(t.Context(), pgserver.WithDatabase(c.DSN(region), "postgres"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			must(t, conn, asOperator, "SET client_encoding = UTF8")
+			if _, err := conn.Exec(t.Context(), command); err == nil {
+				t.Errorf("%s has succeeded in a LATIN1 database of %s", command, region)
+			}
+			conn.Close(t.Context())
+			rolesAreBack(region)
+			c.Exec(leader, "INSERT INTO orders DEFAULT VALUES")
+		}
+	}
+	if out := c.ctl("verify"); !strings.Contains(out, "Größe") {
+		t.Errorf("paxosctl verify does not name the database:\n%s", out)
+	}
+
+	c.KillNow(leader, sandbox.Both)
+	next := c.Leader(c.Others(leader)...)
+	c.Exec(next, "INSERT INTO orders DEFAULT VALUES")
+	further.Exec(next, "INSERT INTO sizes VALUES (2)")
+	c.Do("wipe", func(ctx context.Context) error { return c.Wipe(ctx, leader) })
+	c.StartAgain(leader)
+	c.AwaitEqual()
+	further.AwaitEqual()
+	rolesAreBack(leader)
+}
+
+// TestLeaderWhoseFenceRefuses: a region that no write can pass does not lead, and says why.
+func TestLeaderWhoseFenceRefuses(t *testing.T) {
+	t.Parallel()
+	c := Start(t, Options{Regions: 3, SteadyLeader: true})
+	leader := c.Leader()
+	c.Exec(leader, "CREATE TABLE orders (id serial PRIMARY KEY)")
+	c.AwaitEqual()
+	broken := c.other(leader)
+	c.Exec(broken, "SET synchronous_commit = local", "UPDATE pg_proc SET prosrc = 'BEGIN RETURN NULL; END' WHERE oid = 'quorate.admit'::regproc")
+	out, _ := c.Paxosctl("leader", "transfer", "--to", broken) // which may fail, or see the election
+	t.Log(out)
+	c.Eventually(time.Minute, "the cause in the status", func(context.Context) error {
+		if out, _ := c.Paxosctl("status"); !strings.Contains(out, "the fence stays closed") {
+			return errors.New(out)
+		}
+		return nil
+	})
+	c.Exec(c.Leader(c.Others(broken)...), "INSERT INTO orders DEFAULT VALUES")
+}
