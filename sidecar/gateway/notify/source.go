@@ -97,6 +97,9 @@ type source struct {
 	version uint64
 	readers bool
 	terms   []routing.Term // as last sent
+
+	held      []*pgconn.Notification // read, and not yet sent
+	heldBytes int
 }
 
 const setUp = `SELECT set_config('client_encoding', current_setting('server_encoding'), false); LISTEN "` + CutChannel + `"`
@@ -113,13 +116,8 @@ func (s *source) run(ctx context.Context, changes <-chan *notifypb.Change) error
 			commands += awaitNotifiers
 		}
 		// The server delivers all that was committed before it answers.
-		if _, err := s.conn.PgConn().Exec(ctx, commands).ReadAll(); err != nil {
+		if err := s.ask(ctx, commands); err != nil {
 			return fmt.Errorf("listen: %w", err)
-		}
-		over, end := context.WithCancel(ctx)
-		end()
-		if err := s.forward(ctx, over); err != nil {
-			return err
 		}
 		// The server has notified of an early commit before that is effective. If that was before the LISTEN, the
 		// listener must read its rows, and its home waits only for effective commits.
@@ -169,8 +167,10 @@ func (s *source) forward(ctx, until context.Context) error {
 		n, err := s.conn.WaitForNotification(until)
 		switch {
 		case n != nil && s.early.Due():
-			if err := s.sendWhenEffective(ctx, n); err != nil {
-				return err
+			// Its commit may still be lost. One wait then serves the others that the server has by now.
+			s.hold(n)
+			if err := s.ask(ctx, ";"); err != nil {
+				return fmt.Errorf("collect notifications: %w", err)
 			}
 		case n != nil:
 			if err := s.send(n); err != nil {
@@ -182,30 +182,6 @@ func (s *source) forward(ctx, until context.Context) error {
 			return fmt.Errorf("wait for notifications: %w", err)
 		}
 	}
-}
-
-// sendWhenEffective sends a notification whose commit may still be lost, and all others that the server has by
-// now, after one wait.
-func (s *source) sendWhenEffective(ctx context.Context, n *pgconn.Notification) error {
-	if err := s.conn.Ping(ctx); err != nil {
-		return fmt.Errorf("collect notifications: %w", err)
-	}
-	over, end := context.WithCancel(ctx)
-	end()
-	var batch []*pgconn.Notification
-	for ; n != nil; n, _ = s.conn.WaitForNotification(over) { // which returns only those that have arrived
-		batch = append(batch, n)
-	}
-	if err := s.early.Await(ctx); err != nil {
-		s.hub.noteDropped()
-		return fmt.Errorf("wait until commits are effective: %w", err)
-	}
-	for _, n := range batch {
-		if err := s.send(n); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 func (s *source) send(n *pgconn.Notification) error {
