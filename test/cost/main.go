@@ -9,6 +9,8 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -27,7 +29,10 @@ const (
 	instructionsPart = "instructions"
 	migrationPart    = "migration"
 	furtherPart      = "further"
+	memoryPart       = "memory"
 )
+
+var parts = []string{regionsPart, instructionsPart, furtherPart, migrationPart, memoryPart}
 
 // options are the flags.
 type options struct {
@@ -42,7 +47,7 @@ func (o options) counts(part string) bool { return o.only == "" || o.only == par
 func main() {
 	var o options
 	flag.StringVar(&o.program, "quorate", "bin/quorate", "the sidecar's program")
-	flag.StringVar(&o.only, "only", "", "count only one part: "+regionsPart+", "+instructionsPart+", "+furtherPart+" or "+migrationPart)
+	flag.StringVar(&o.only, "only", "", "count only one part: "+strings.Join(parts, ", "))
 	flag.IntVar(&o.tables, "tables", 1000, "how many other tables the database has at the second migration")
 	flag.BoolVar(&o.verbose, "v", false, "list the queries behind each figure")
 	flag.Parse()
@@ -56,8 +61,8 @@ func main() {
 }
 
 func run(ctx context.Context, o options) (err error) {
-	if !o.counts(regionsPart) && !o.counts(instructionsPart) && !o.counts(furtherPart) && !o.counts(migrationPart) {
-		return fmt.Errorf("-only is %s, %s, %s or %s, not %q", regionsPart, instructionsPart, furtherPart, migrationPart, o.only)
+	if !slices.ContainsFunc(parts, o.counts) {
+		return fmt.Errorf("-only is one of %s, not %q", strings.Join(parts, ", "), o.only)
 	}
 	valgrind, err := exec.LookPath("valgrind")
 	if err != nil && o.counts(instructionsPart) {
@@ -108,6 +113,11 @@ func run(ctx context.Context, o options) (err error) {
 			return errors.Join(c.countMigrations(ctx, report, o.tables, o.verbose), c.stop(ctx))
 		})
 		if err != nil {
+			return err
+		}
+	}
+	if o.counts(memoryPart) {
+		if err := inDirectory(func(dir string) error { return countMemory(ctx, dir, o.program, report) }); err != nil {
 			return err
 		}
 	}
