@@ -78,7 +78,8 @@ func (k Keys) newBodyWriter(to io.Writer, level zstd.EncoderLevel) (w *bodyWrite
 		}
 		to = w.encryptor
 	}
-	w.compressor, err = zstd.NewWriter(to, zstd.WithEncoderLevel(level), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(windowBytes), zstd.WithEncoderCRC(false))
+	w.compressor, err = zstd.NewWriter(to, zstd.WithEncoderLevel(level), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(windowBytes), zstd.WithEncoderCRC(false),
+		zstd.WithAllLitEntropyCompression(true)) // or the fastest level would leave base64 and hexadecimal text as they are
 	return w, err
 }
 

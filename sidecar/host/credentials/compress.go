@@ -49,7 +49,8 @@ func (c *compressing) ClientHandshake(ctx context.Context, authority string, raw
 		return conn, info, err
 	}
 	to, err := zstd.NewWriter(conn, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(compressWindow),
-		zstd.WithLowerEncoderMem(true), zstd.WithEncoderCRC(false))
+		zstd.WithLowerEncoderMem(true), zstd.WithEncoderCRC(false),
+		zstd.WithAllLitEntropyCompression(true)) // a bytea travels as hexadecimal text, which has no repetitions
 	if err != nil {
 		conn.Close()
 		return nil, nil, err
