@@ -26,6 +26,7 @@ type relay struct {
 	// superseded reports whether what arrives now may have been judged as lost; nil: the session has no tag.
 	superseded func() bool
 	left       atomic.Bool // the other gateway has ended the session
+	overstayed atomic.Bool // its stream broke, and the server has not ended it within abandonedMax
 
 	sending sync.Mutex // one message at a time
 
@@ -117,7 +118,10 @@ func (c *relay) abandon() {
 		return
 	}
 	routing.CloseWrite(c.conn)
-	time.AfterFunc(abandonedMax, func() { c.conn.Close() })
+	time.AfterFunc(abandonedMax, func() {
+		c.overstayed.Store(true)
+		c.conn.Close()
+	})
 }
 
 func (c *relay) finish() {
