@@ -71,8 +71,6 @@ type Replica struct {
 	commit   Slot // the leader of commitAt has everything up to here as chosen
 	commitAt Ballot
 	fetch    fetchState
-	choices  choices
-	arrears  Arrears
 
 	// Lease as a grantor.
 	grantedTo    Ballot

@@ -48,13 +48,12 @@ func (s *server) Messages(stream paxospb.Peer_MessagesServer) error {
 	t.running.Add(1)
 	t.mu.Unlock()
 
-	// A later frame may take any time on a narrow link. The server's pings end a connection on which no byte arrives.
-	mute := time.AfterFunc(helloWithin, func() { r.end(status.Error(codes.DeadlineExceeded, "no hello within 5 s")) })
-	defer mute.Stop()
-	welcome := make(chan streamID, 1)
+	idle := time.AfterFunc(idleAfter, func() { r.end(status.Error(codes.DeadlineExceeded, "no frame within 5 s")) })
+	defer idle.Stop()
+	welcome := make(chan paxosgroup.ReplicaID, 1)
 	go func() {
 		defer t.running.Done()
-		r.end(t.receive(stream, r, welcome))
+		r.end(t.receive(stream, r, idle, welcome))
 	}()
 
 	alive := time.NewTimer(untilPing())
@@ -66,11 +65,8 @@ func (s *server) Messages(stream paxospb.Peer_MessagesServer) error {
 			return r.err
 		case <-t.stopping:
 			return status.Error(codes.Unavailable, errStopping.Error())
-		case id := <-welcome:
-			if mute.Stop(); id.beats {
-				alive.Stop() // the replies of the other stream on this connection are enough
-			}
-			reply.Hello = t.hello(id.from)
+		case from := <-welcome:
+			reply.Hello = t.hello(from)
 			if err := stream.Send(reply); err != nil {
 				return err
 			}
@@ -85,7 +81,7 @@ func (s *server) Messages(stream paxospb.Peer_MessagesServer) error {
 }
 
 // receive delivers what arrives until the stream ends.
-func (t *Transport) receive(stream paxospb.Peer_MessagesServer, r *receiver, welcome chan<- streamID) error {
+func (t *Transport) receive(stream paxospb.Peer_MessagesServer, r *receiver, idle *time.Timer, welcome chan<- paxosgroup.ReplicaID) error {
 	var f frame
 	if err := stream.RecvMsg(&f); err != nil {
 		return err
@@ -107,15 +103,16 @@ func (t *Transport) receive(stream paxospb.Peer_MessagesServer, r *receiver, wel
 		return status.Error(codes.FailedPrecondition, err.Error())
 	}
 	from := paxosgroup.ReplicaID(f.hello.GetSender())
-	id := streamID{from, f.hello.GetBulk(), f.hello.GetBeats()}
+	id := streamID{from, f.hello.GetBulk()}
 	t.adopt(id, r)
 	defer t.disown(id, r)
-	welcome <- id
+	welcome <- from
 	flushed, disks := uint64(0), []Disk(nil)
 	for {
 		if err := stream.RecvMsg(&f); err != nil {
 			return err
 		}
+		idle.Reset(idleAfter)
 		if err := is(from); err != nil {
 			return err
 		}

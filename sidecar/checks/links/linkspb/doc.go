@@ -1,2 +1,0 @@
-// Package linkspb is generated from links.proto.
-package linkspb
