@@ -24,8 +24,7 @@ type LogObject struct {
 	Complete time.Time
 	Pieces   []Piece // one for each log, also if it has no new entry
 
-	hash      string
-	continues []string // see Archive.Continuing
+	hash string
 }
 
 type logHeader struct {
@@ -122,8 +121,7 @@ func (o *LogObject) checkPieces() error {
 
 func (a *Archive) logObjectOf(h *header, bytes int64) LogObject {
 	o := LogObject{
-		continues: h.Continues,
-		Bytes:     bytes, Writer: Writer{h.Cluster, h.Region}, Written: h.Written, Encrypted: h.Body.Encrypted,
+		Bytes: bytes, Writer: Writer{h.Cluster, h.Region}, Written: h.Written, Encrypted: h.Body.Encrypted,
 		Complete: h.Log.Complete, Pieces: h.Log.Pieces, hash: h.hash,
 	}
 	o.Name = fmt.Sprintf("%s/log/%020d-%s-%s", a.clusterID, o.End().position(), h.Written.UTC().Format(nameTime), h.hash)

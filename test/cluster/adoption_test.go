@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -38,9 +37,9 @@ func (c *Cluster) startAll(regions ...string) {
 }
 
 // awaitIntact returns when each region has recorded that its present database is intact in the present run of its server.
-func (c *Cluster) awaitIntact(regions ...string) {
+func (c *Cluster) awaitIntact() {
 	c.t.Helper()
-	for _, region := range regions {
+	for _, region := range c.Names {
 		c.Eventually(time.Minute, region+" knows its database", func(context.Context) error {
 			dir := filepath.Join(c.Dir, region, "quorate")
 			text, err := os.ReadFile(filepath.Join(dir, "identity.json"))
@@ -101,7 +100,7 @@ func TestNoDatabaseIsSound(t *testing.T) {
 	writes(c.Names...)
 
 	// Followers have written nothing, so they only need new slots. The former leader is seeded.
-	c.awaitIntact(c.Names...)
+	c.awaitIntact()
 	former := c.Leader()
 	c.dropAllSlots(c.Names...)
 	c.startAll(c.Names...)
@@ -114,8 +113,8 @@ func TestNoDatabaseIsSound(t *testing.T) {
 		}
 	}
 
-	// The followers' servers are restarted too, and one region stays away at first. Only the leader's database is known to be complete.
-	c.awaitIntact(c.Names...)
+	// The followers' servers are restarted too, and one region stays away. Only the leader's database is known to be complete.
+	c.awaitIntact()
 	holder := c.Leader()
 	present, absent := c.without(holder)[0], c.without(holder)[1]
 	c.dropAllSlots(c.Names...)
@@ -125,27 +124,21 @@ func TestNoDatabaseIsSound(t *testing.T) {
 	c.KillNow(absent, sandbox.Postgres)
 	stopKnocking := c.knockAsSuperuser(holder)
 	c.startAll(holder, present)
-	c.fixInDoctor(holder, health.NoSoundDatabase, absent+" does not answer")
-	if adoptions() > 0 {
-		t.Fatalf("a database was adopted while %s was silent", absent)
-	}
-	c.StartAgain(absent)
 	c.Eventually(2*time.Minute, "an adoption, and a leader", func(context.Context) error {
-		if adoptions() != 1 || !slices.ContainsFunc(c.Names, func(region string) bool { return c.Region(region).Writable }) {
+		if adoptions() != 1 || !c.Region(holder).Writable && !c.Region(present).Writable {
 			return fmt.Errorf("%s: %s", holder, c.Region(holder).Health)
 		}
 		return nil
 	})
 	stopKnocking()
-	if c.Region(present).State == admin.StateSeeding && c.Region(absent).State == admin.StateSeeding {
+	if r := c.Region(present); r.State == admin.StateSeeding {
 		t.Errorf("%s takes writes although only it has the adopted rows", holder)
 	}
-	writes(c.Names...)
+	writes(holder, present)
 	c.awaitOutcome(present, unlogged, "unknown")
-	c.awaitNote(present, health.Adopted, "adopted the database of "+holder)
-	if acts := c.ctl("history"); !strings.Contains(acts, "automatic adoption of the database of "+holder) {
-		t.Errorf("the history lacks the adoption:\n%s", acts)
-	}
+	c.StartAgain(absent)
+	follows(c, absent)
+	writes(c.Names...)
 	c.awaitIn("app", "SELECT count(*) FROM orders WHERE note = 'in no log'", "1", c.Names...)
 	c.awaitVotes()
 
@@ -157,26 +150,17 @@ func TestNoDatabaseIsSound(t *testing.T) {
 	}
 	c.startAll(c.Names...)
 	fix := c.fixInDoctor(holder, health.NoSoundDatabase, "no region")
-	// A follower replays the rest of the log, so it lacks nothing even if it was restored. Nor does a leader whose
-	// position of replay has passed its own commits.
-	best, ok := strings.CutPrefix(fix[strings.LastIndex(fix, " --"):], " --from-database ")
-	if !strings.HasPrefix(fix, "paxosctl recover plan ") || !ok {
-		t.Fatalf("the fix is %q", fix)
+	if !strings.HasPrefix(fix, "paxosctl recover plan ") || !strings.HasSuffix(fix, " --from-database "+holder) {
+		t.Fatalf("the fix is %q, and %s has led last", fix, holder)
 	}
-	if _, plan := c.planWith("--from-database", holder); len(plan.Choices) != 3 || len(plan.Choices[0].Risks) > 0 {
-		t.Errorf("the plan for the last leader prefers %s, among %+v", plan.Best, plan.Choices)
-	}
-	file, plan := c.planWith("--from-database", best)
+	// A follower replays the rest of the log, so it lacks nothing even if it was restored.
+	file, plan := c.planWith("--from-database", c.other(holder))
 	if plan.Loss() != "" {
-		t.Errorf("the advised plan loses something: %s", plan.Loss())
+		t.Errorf("the plan for a follower loses something: %s", plan.Loss())
 	}
-	// The third region misses this adoption.
-	missing := c.other(holder, best)
-	c.KillNow(missing, sandbox.Sidecar)
-	stopKnocking = c.knockAsSuperuser(best)
+	stopKnocking = c.knockAsSuperuser(c.other(holder))
 	c.ctl("recover", "apply", file)
 	stopKnocking()
-	c.StartAgain(missing)
 	for _, region := range c.without(c.Leader()) {
 		follows(c, region)
 	}

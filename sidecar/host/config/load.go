@@ -42,11 +42,7 @@ func Load(path string) (Config, error) {
 	if err != nil {
 		return Config{}, fmt.Errorf("read configuration: %w", err)
 	}
-	c, err := Parse(path, text)
-	if err == nil {
-		c.source = &source{path, text}
-	}
-	return c, err
+	return Parse(path, text)
 }
 
 // Parse is Load for text in memory; file is the name that faults use.

@@ -14,8 +14,6 @@ type Board struct {
 	mu      sync.Mutex
 	posted  map[Kind]posting
 	sources []Source
-	watches []*watch
-	overdue map[string]failures // by what was waited for
 }
 
 type posting struct {
@@ -80,7 +78,6 @@ func (b *Board) Report(shard string, now time.Time) *Report {
 			r.Add(kind, p)
 		}
 	}
-	b.reportWaits(now, r)
 	sources := b.sources
 	b.mu.Unlock()
 	for _, source := range sources {
