@@ -19,7 +19,6 @@ var levelNames = map[string]int{
 	"LevelDatabaseSlots": LevelDatabaseSlots,
 	"LevelValues":        LevelValues,
 
-	"LevelOrigins":       LevelOrigins,
 	"LevelPrivateTables": LevelPrivateTables,
 }
 

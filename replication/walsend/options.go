@@ -8,9 +8,8 @@ import (
 
 // Options are those options of pgoutput that change what is sent.
 type Options struct {
-	Publications  []string
-	Messages      bool // send the logical messages of applications
-	WithoutOrigin bool // leave out the transactions of sessions that had a replication origin
+	Publications []string
+	Messages     bool // send the logical messages of applications
 }
 
 // protocolMax is the newest version of pgoutput's protocol. Those after the first only add
@@ -95,8 +94,8 @@ func pluginOptions(options []option) (Options, error) {
 			if foldCase(o.value) != "parallel" {
 				_, err = o.boolean()
 			}
-		case "origin":
-			if result.WithoutOrigin = foldCase(o.value) == "none"; !result.WithoutOrigin && foldCase(o.value) != "any" {
+		case "origin": // no transaction of the log has one
+			if value := foldCase(o.value); value != "any" && value != "none" {
 				err = o.invalid("any or none")
 			}
 		case "two_phase":
