@@ -10,6 +10,7 @@ import (
 
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/admin/adminpb"
+	"quorate/sidecar/status/health"
 )
 
 // leaderKnown stops waiting when most regions have answered, and the highest ballot
@@ -178,6 +179,10 @@ func transfer(cmd *cobra.Command, a *addressing, shard, to string, timeout time.
 	}
 	if err := amongRegions(to, names); err != nil {
 		return admin.TransferView{}, err
+	}
+	// The leader's HEALTH has all differences, and another region's only those in which that region differs.
+	if to != v.Leader && v.Regions[slices.Index(names, to)].Problems.Has(health.RegionsDiffer) {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the database of %s differs from the leader's, and clients will get what %[1]s has: %s\n", to, v.Comparison().Note)
 	}
 	conn, err := a.dialLeader(cmd, v.Leader)
 	if err != nil {

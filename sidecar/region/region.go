@@ -16,6 +16,7 @@ import (
 	"quorate/replication/pgsession"
 	"quorate/sidecar/checks/compare"
 	"quorate/sidecar/checks/doubt"
+	"quorate/sidecar/checks/patrol"
 	"quorate/sidecar/checks/prover"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/cluster/role"
@@ -85,9 +86,10 @@ type Region struct {
 	discarded   discardedFiles
 	endedDraws  atomic.Uint64 // sessions that called nextval where the region does not lead
 	replayedDDL atomic.Uint64 // schema changes
-	rewindTries int           // interrupted repairs; only connections use it
-	ajar        bool          // the set-up has left a closed database open to superusers, for the first connection; only these two use it
-	crowded     time.Time     // since when clients have left no connection to the sidecar; only makeRoom uses it
+	computed    patrol.Computed
+	rewindTries int       // interrupted repairs; only connections use it
+	ajar        bool      // the set-up has left a closed database open to superusers, for the first connection; only these two use it
+	crowded     time.Time // since when clients have left no connection to the sidecar; only makeRoom uses it
 }
 
 // Config is what a region needs.

@@ -17,10 +17,12 @@ func (s *Shard) Preferred() string {
 }
 
 // preference returns who should lead the shard's group now. A drained region should not, nor one with a newer
-// major version of PostgreSQL than another voter, nor one whose server is at risk.
+// major version of PostgreSQL than another voter, nor one whose database differs or whose server is at risk.
 func (tr *Transfers) preference() paxosgroup.Preference {
 	now := tr.shard.cfg.Current()
-	last := func(region string) bool { return now.Record().Drained(region) || tr.shard.set.Profiles().Newer(region) }
+	last := func(region string) bool {
+		return now.Record().Drained(region) || tr.shard.set.Profiles().Newer(region) || tr.shard.set.risk.differs(region)
+	}
 	p := paxosgroup.Preference{Region: tr.shard.Preferred(), HandBack: now.LeaderHandBack || !tr.shard.IsMain(), Last: last(tr.shard.cfg.Region) || tr.shard.set.risk.is()}
 	if last(p.Region) {
 		p.Region = ""
@@ -28,7 +30,7 @@ func (tr *Transfers) preference() paxosgroup.Preference {
 	return p
 }
 
-// followPreference keeps the group's preference at what the cluster record, main's log, the profiles and the checks of the server say, until ctx ends.
+// followPreference keeps the group's preference at what the cluster record, main's log, the profiles, the comparison and the checks of the server say, until ctx ends.
 func (tr *Transfers) followPreference(ctx context.Context) error {
 	var told *paxosgroup.Preference
 	for {

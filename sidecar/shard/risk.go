@@ -7,11 +7,12 @@ import (
 	"quorate/sidecar/status/health"
 )
 
-// risk is whether this region's server has a fault with which the region goes on working. The zero value has none.
+// risk has the faults with which a region goes on working, but should not lead. The zero value has none.
 type risk struct {
-	mu   sync.Mutex // no other lock is taken while it is held
-	on   bool
-	next chan struct{} // closed when on changes; nil if nobody waits for that
+	mu        sync.Mutex    // no other lock is taken while it is held
+	on        bool          // this region's server has such a fault
+	differing []string      // the regions whose databases were found to differ from their leader's
+	next      chan struct{} // closed when either changes; nil if nobody waits for that
 }
 
 // SetAtRisk has this region campaign only after the others have had their chance, or ends that.
@@ -19,11 +20,36 @@ func (set *Set) SetAtRisk(on bool) {
 	r := &set.risk
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if on != r.on && r.next != nil {
+	if on != r.on {
+		r.on = on
+		r.announce()
+	}
+}
+
+// SetDiffering names the regions whose databases differ from their leader's. They lead only if no other region does,
+// because a new leader makes its own values those of the cluster.
+func (set *Set) SetDiffering(regions []string) {
+	r := &set.risk
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !slices.Equal(regions, r.differing) {
+		r.differing = regions
+		r.announce()
+	}
+}
+
+// announce ends the waits for a change. The caller holds mu.
+func (r *risk) announce() {
+	if r.next != nil {
 		close(r.next)
 		r.next = nil
 	}
-	r.on = on
+}
+
+func (r *risk) differs(region string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Contains(r.differing, region)
 }
 
 func (r *risk) is() bool {
@@ -41,18 +67,21 @@ func (r *risk) changed() <-chan struct{} {
 	return r.next
 }
 
-// atRiskLast moves the regions to the end that last said that their servers are at risk.
+// atRiskLast moves the regions to the end that last said that their servers are at risk, and behind them those that differ.
 func (tr *Transfers) atRiskLast(regions []string) []string {
 	if tr.shard.others == nil {
 		return regions
 	}
-	var atRisk []string
-	sound := slices.DeleteFunc(regions, func(region string) bool {
-		is := tr.shard.others.Heard(region).Problems.Has(health.ServerAtRisk)
-		if is {
+	var sound, atRisk, differing []string
+	for _, region := range regions {
+		switch {
+		case tr.shard.set.risk.differs(region):
+			differing = append(differing, region)
+		case tr.shard.others.Heard(region).Problems.Has(health.ServerAtRisk):
 			atRisk = append(atRisk, region)
+		default:
+			sound = append(sound, region)
 		}
-		return is
-	})
-	return append(sound, atRisk...)
+	}
+	return slices.Concat(sound, atRisk, differing)
 }

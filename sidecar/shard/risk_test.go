@@ -35,3 +35,24 @@ func TestLeadershipIsNotHandedBackToARegionAtRisk(t *testing.T) {
 		t.Error("a region that is at risk itself keeps the leadership")
 	}
 }
+func TestARegionThatDiffersIsNotPreferred(t *testing.T) {
+	main, _ := withShard()
+	self := main.cfg.Region
+	main.cfg.PreferredLeader = "other"
+	for _, tc := range []struct {
+		differing []string
+		preferred string
+		last      bool
+	}{{[]string{"other"}, "", false}, {[]string{self}, "other", true}, {nil, "other", false}} {
+		changed := main.set.risk.changed()
+		main.set.SetDiffering(tc.differing)
+		select {
+		case <-changed:
+		default:
+			t.Errorf("the groups are not told that %v differ", tc.differing)
+		}
+		if p := main.transfers.preference(); p.Region != tc.preferred || p.Last != tc.last {
+			t.Errorf("while %v differ, the preference is %+v", tc.differing, p)
+		}
+	}
+}

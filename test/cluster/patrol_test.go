@@ -3,7 +3,10 @@ package cluster
 import (
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
+
+	"quorate/deploy/sandbox"
 )
 
 // TestRegionsCompareThemselves changes a follower without the log. The sidecars must say so unasked, also after a
@@ -39,4 +42,35 @@ func TestRegionsCompareThemselves(t *testing.T) {
 	c.ctl("verify", "public.stock", "--repair")
 	c.awaitHealth(next, "leading", "the regions differ", false)
 	c.awaitHealth(wrong, "following", "the regions differ", false)
+}
+
+// TestRegionThatDiffersLeadsLast changes the preferred region without the log. That region must neither win the next election
+// nor follow a leader that stops, and a transfer to it must warn.
+func TestRegionThatDiffersLeadsLast(t *testing.T) {
+	// The others are ahead in an election by two thirds of the lease.
+	c := Start(t, Options{Regions: 3, Settings: map[string]string{"verify.every": "2s", "consensus.lease_duration": "6s"}})
+	const wrong, warning = "r1", "warning: the database of r1 differs from the leader's"
+	if out := c.HandOver("r2"); strings.Contains(out, "warning") {
+		t.Errorf("a transfer to an equal region prints:\n%s", out)
+	}
+	c.Exec("r2", "CREATE TABLE stock (id int PRIMARY KEY, n int NOT NULL)", "INSERT INTO stock VALUES (1, 0)")
+	c.AwaitEqual()
+	c.behindReplay(wrong, "UPDATE stock SET n = 1")
+	c.awaitHealth(wrong, "following", "the regions differ", true)
+
+	c.KillNow("r2", sandbox.Sidecar)
+	if leader := c.Leader(wrong, "r3"); leader != "r3" {
+		t.Fatalf("%s is elected", leader)
+	}
+	c.StartAgain("r2")
+	c.awaitHealth("r2", "following", "the regions differ", false)
+	if err := syscall.Kill(c.Region("r3").SidecarPID, syscall.SIGTERM); err != nil {
+		t.Fatalf("end the sidecar: %v", err)
+	}
+	if leader := c.Leader(wrong, "r2"); leader != "r2" {
+		t.Fatalf("a sidecar that stops hands over to %s", leader)
+	}
+	if out := c.HandOver(wrong); !strings.Contains(out, warning) || !strings.Contains(out, "rows of public.stock") {
+		t.Errorf("the transfer prints no warning that names the table:\n%s", out)
+	}
 }

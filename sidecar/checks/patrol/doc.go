@@ -11,7 +11,9 @@
 //   - A pass counts as equal only if it has compared everything in every region. Rows that are written between
 //     two readings are the exception: they are left to the next pass.
 //   - A pass begins whenever the regions run other builds than at the beginning of the last one.
-//   - The work takes 2 % of a processor in the long run, in the region where it takes most.
+//   - The work takes 2 % of a processor in the long run, in the region where it takes most. The exception is a
+//     table whose rows followers have computed, because its owner has allowed that. It is compared at once.
+//   - A region campaigns last while it is known to differ.
 //   - Nothing is repaired.
 //
 // Every region keeps a copy of the State in a file, so that the next leader goes on with the pass and the

@@ -52,6 +52,10 @@ func (w *walker) step(ctx context.Context, a attendance) bool {
 		w.passOver(verify.Part{Table: failed})
 		return true
 	}
+	if pass.Only != nil {
+		w.endComputed()
+		return w.state.Pass != nil
+	}
 	if len(pass.Gaps) == 0 && !pass.Unequal && len(w.state.Findings) == 0 {
 		w.state.EqualAt = pass.Began
 	}
@@ -113,6 +117,10 @@ func (w *walker) nextRanges(ctx context.Context) (parts []verify.Part, failed *v
 		}
 	}
 	for began := time.Now(); at < len(w.tables) && len(parts) < stepRanges && time.Since(began) < stepTime; {
+		if only := w.state.Pass.Only; only != nil && !slices.Contains(only, nameOf(&w.tables[at])) {
+			at++
+			continue
+		}
 		if len(parts) > 0 && parts[0].In() != w.tables[at].Database {
 			break
 		}

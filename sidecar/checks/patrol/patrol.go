@@ -42,6 +42,7 @@ const (
 type Database interface {
 	Databases() []catalog.Database // the further ones
 	SchemaChanges() uint64
+	Computed() *Computed
 	RolesNotApplied() string
 }
 
@@ -49,6 +50,7 @@ type Database interface {
 type Shards interface {
 	Main() *shard.Shard
 	Fresh(context.Context) (paxosgroup.Slot, error)
+	SetDiffering(regions []string)
 }
 
 // Config is what a Patrol needs.
@@ -68,6 +70,8 @@ type Patrol struct {
 	cfg   Config
 	store *store
 	build string // of this sidecar
+
+	telling sync.Mutex // so that the shards are told of the newest State last
 }
 
 // New reads the region's copy of the State, and registers the metrics.
@@ -86,6 +90,7 @@ func New(cfg Config) *Patrol {
 	metrics.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_regions_equal_timestamp_seconds", Help: "When the last pass began that found all regions equal; 0: none has."}, func() float64 {
 		return float64(max(saved.current().EqualAt.Unix(), 0))
 	})
+	cfg.Shards.SetDiffering(saved.current().differing())
 	build := admin.Build()
 	return &Patrol{cfg: cfg, store: saved, build: build.Version + " " + build.Commit}
 }
@@ -115,9 +120,10 @@ func (p *Patrol) Run(ctx context.Context) error {
 	all, budgets := &liveDatabases{patrol: p}, newBudgets()
 	var w *walker
 	var term paxosgroup.Ballot
-	for ; tick.Sleep(ctx, wait) == nil; wait = apart {
+	for ; p.rest(ctx, wait) == nil; wait = apart {
 		now := p.term()
 		if now.IsZero() {
+			p.passOnComputed(ctx)
 			continue
 		}
 		a := p.exchange(ctx)
@@ -126,6 +132,12 @@ func (p *Patrol) Run(ctx context.Context) error {
 			term, w = now, &walker{judge: judge{self: p.cfg.Region.Region, all: all}, every: every, budgets: budgets}
 			w.state, _ = decodeState(known.encode()) // a copy of its own
 			w.state.Epoch++
+		}
+		if tables := p.cfg.Database.Computed().take(); tables != nil { // saved before the turn, which may be this leader's last
+			w.state.Computed = withTables(w.state.Computed, inDatabases(tables, all.Further()))
+			w.state.Serial++
+			p.keep(w.state.encode())
+			a = p.exchange(ctx)
 		}
 		before := w.state.encode()
 		led := p.whileLeading(ctx, term, func(ctx context.Context) { w.turn(ctx, a) })
@@ -140,6 +152,16 @@ func (p *Patrol) Run(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// rest returns after some time, or as soon as there are new computed tables.
+func (p *Patrol) rest(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+	case <-p.cfg.Database.Computed().arrivals():
+	case <-ctx.Done():
+	}
+	return ctx.Err()
 }
 
 // term returns the term in which this region takes the writes of main; zero if it does not.
@@ -169,6 +191,9 @@ func (p *Patrol) keep(state []byte) {
 	if err := p.store.offer(state); err != nil {
 		p.cfg.Logger.Warn("cannot save the state of the comparison", "err", err)
 	}
+	p.telling.Lock()
+	defer p.telling.Unlock()
+	p.cfg.Shards.SetDiffering(p.store.current().differing())
 }
 
 // exchange sends the State to all other regions, witnesses too, and keeps the newest that any has.

@@ -98,6 +98,8 @@ func (s *State) comparison() admin.Comparison {
 		c.Differ, c.Note = true, some(certain, "; ")
 	case s.Off:
 		c.Note = "verify.every is 0s, so that the regions are not compared"
+	case s.Pass != nil && s.Pass.Only != nil:
+		c.Note = "comparing " + diagnosis.Counted(len(s.Pass.Only), "table") + " that followers have computed"
 	case len(s.Gaps) > 0:
 		c.Note = "the last pass has left out " + some(s.Gaps, ", ")
 	case s.Pass != nil:

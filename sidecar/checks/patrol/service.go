@@ -71,3 +71,20 @@ func (s service) Exchange(_ context.Context, r *verifypb.ExchangeRequest) (*veri
 	p.keep(r.State)
 	return &verifypb.ExchangeReply{State: p.store.current().encode(), Roles: p.cfg.Database.RolesNotApplied(), Build: p.build}, nil
 }
+
+// Computed implements verifypb.PatrolServer.
+func (s service) Computed(_ context.Context, r *verifypb.ComputedRequest) (*verifypb.ComputedReply, error) {
+	p := s.patrol
+	if r.ClusterId != p.cfg.ClusterID {
+		return nil, errOtherCluster
+	}
+	var tables []TableName
+	if err := json.Unmarshal(r.Tables, &tables); err != nil {
+		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+	if p.term().IsZero() {
+		return nil, status.Error(codes.FailedPrecondition, "it does not lead main")
+	}
+	p.cfg.Database.Computed().announce(tables)
+	return &verifypb.ComputedReply{}, nil
+}

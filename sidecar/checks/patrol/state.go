@@ -34,6 +34,8 @@ type State struct {
 	Pass     *Pass     `json:"pass,omitempty"`    // nil: none is under way
 	Gaps     []string  `json:"gaps,omitempty"`    // of the last pass that has ended
 	Findings []Finding `json:"findings,omitempty"`
+
+	Computed []TableName `json:"computed,omitempty"` // wait for a pass of their own
 }
 
 // Pass is one comparison of everything: the definitions, then the tables in the order of their databases and names.
@@ -46,6 +48,10 @@ type Pass struct {
 	Unequal bool          `json:"unequal,omitempty"`
 	Gaps    []string      `json:"gaps,omitempty"`    // what was not compared, and why; at most gapsMax
 	Without []string      `json:"without,omitempty"` // regions that the pass waits for no longer
+
+	// Only limits a pass to some tables that followers have computed. Interrupted is the pass that goes on after it.
+	Only        []TableName `json:"only,omitempty"`
+	Interrupted *Pass       `json:"interrupted,omitempty"`
 }
 
 // gapsMax bounds the gaps that a pass names.
@@ -127,6 +133,17 @@ func (s *State) withdraw(subject string) {
 		s.Findings = slices.DeleteFunc(s.Findings, func(f Finding) bool { return f.subject() == subject })
 		s.Began = time.Time{}
 	}
+}
+
+// differing returns the regions that are known to differ, sorted.
+func (s *State) differing() (regions []string) {
+	for _, f := range s.Findings {
+		if f.Unproven == "" {
+			regions = append(regions, f.Differing...)
+		}
+	}
+	slices.Sort(regions)
+	return slices.Compact(regions)
 }
 
 func (s *State) newerThan(other *State) bool {

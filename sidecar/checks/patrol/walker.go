@@ -67,13 +67,13 @@ type walker struct {
 // turn does what is due and the budgets allow.
 func (w *walker) turn(ctx context.Context, a attendance) {
 	if w.state.Off = w.every == 0; w.state.Off {
-		w.state.Pass, w.state.Gaps, w.state.Findings, w.state.Began = nil, nil, nil, time.Time{}
+		w.state.Pass, w.state.Gaps, w.state.Findings, w.state.Computed, w.state.Began = nil, nil, nil, nil, time.Time{}
 		return
 	}
 	w.watchRoles(a)
 	if len(a.roles) == 0 {
 		if len(a.absent) == 0 { // no other region is left to differ from
-			w.state.Pass, w.state.Gaps, w.state.Findings = nil, nil, nil
+			w.state.Pass, w.state.Gaps, w.state.Findings, w.state.Computed = nil, nil, nil, nil
 		}
 		return
 	}
@@ -81,16 +81,26 @@ func (w *walker) turn(ctx context.Context, a attendance) {
 	// An upgrade begins the pass again, because the release before may have left a difference in what is compared already.
 	if since := time.Since(w.state.Began); w.state.Pass == nil && (since >= w.every || since < 0) || !slices.Equal(a.builds, w.state.Builds) {
 		w.state.Began, w.state.Builds = time.Now().UTC(), a.builds
+		if w.state.Pass != nil {
+			w.state.Computed = withTables(w.state.Computed, w.state.Pass.Only)
+		}
 		w.state.Pass, w.tables, w.judged = &Pass{Began: w.state.Began}, nil, ""
 	}
+	w.beginComputed()
 	if (w.all.SchemaChanges() != w.schemaSeen || !time.Now().Before(w.schemaDue)) && w.budgets.schema.allows(time.Now()) {
 		_ = w.compareSchema(ctx, a, &w.budgets.schema) // the next turn tries again, and a pass names what keeps failing
 	}
 	w.review(ctx, a)
 	// Steps also wait, for replay and between rounds, and must not keep the next change of the schema waiting.
-	for began := time.Now(); ctx.Err() == nil && w.state.Pass != nil && time.Since(began) < turnsApart && w.budgets.rows.allows(time.Now()); {
+	for began := time.Now(); ctx.Err() == nil && w.state.Pass != nil && time.Since(began) < turnsApart; {
+		paid := w.state.Pass.Only == nil // the owner of a computed table has asked for the work
+		if paid && !w.budgets.rows.allows(time.Now()) {
+			return
+		}
 		more := w.step(ctx, a)
-		w.budgets.rows.spend(w.all.Spent())
+		if spent := w.all.Spent(); paid {
+			w.budgets.rows.spend(spent)
+		}
 		if !more {
 			return
 		}

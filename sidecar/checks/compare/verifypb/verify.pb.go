@@ -563,6 +563,94 @@ func (x *ExchangeReply) GetBuild() string {
 	return ""
 }
 
+type ComputedRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     uint64                 `protobuf:"fixed64,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Tables        []byte                 `protobuf:"bytes,2,opt,name=tables,proto3" json:"tables,omitempty"` // a list of patrol.TableName in JSON
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ComputedRequest) Reset() {
+	*x = ComputedRequest{}
+	mi := &file_verify_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ComputedRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ComputedRequest) ProtoMessage() {}
+
+func (x *ComputedRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_verify_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ComputedRequest.ProtoReflect.Descriptor instead.
+func (*ComputedRequest) Descriptor() ([]byte, []int) {
+	return file_verify_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ComputedRequest) GetClusterId() uint64 {
+	if x != nil {
+		return x.ClusterId
+	}
+	return 0
+}
+
+func (x *ComputedRequest) GetTables() []byte {
+	if x != nil {
+		return x.Tables
+	}
+	return nil
+}
+
+type ComputedReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ComputedReply) Reset() {
+	*x = ComputedReply{}
+	mi := &file_verify_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ComputedReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ComputedReply) ProtoMessage() {}
+
+func (x *ComputedReply) ProtoReflect() protoreflect.Message {
+	mi := &file_verify_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ComputedReply.ProtoReflect.Descriptor instead.
+func (*ComputedReply) Descriptor() ([]byte, []int) {
+	return file_verify_proto_rawDescGZIP(), []int{10}
+}
+
 type OutcomesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Run           string                 `protobuf:"bytes,1,opt,name=run,proto3" json:"run,omitempty"`
@@ -573,7 +661,7 @@ type OutcomesRequest struct {
 
 func (x *OutcomesRequest) Reset() {
 	*x = OutcomesRequest{}
-	mi := &file_verify_proto_msgTypes[9]
+	mi := &file_verify_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -585,7 +673,7 @@ func (x *OutcomesRequest) String() string {
 func (*OutcomesRequest) ProtoMessage() {}
 
 func (x *OutcomesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_verify_proto_msgTypes[9]
+	mi := &file_verify_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -598,7 +686,7 @@ func (x *OutcomesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutcomesRequest.ProtoReflect.Descriptor instead.
 func (*OutcomesRequest) Descriptor() ([]byte, []int) {
-	return file_verify_proto_rawDescGZIP(), []int{9}
+	return file_verify_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *OutcomesRequest) GetRun() string {
@@ -625,7 +713,7 @@ type OutcomesReply struct {
 
 func (x *OutcomesReply) Reset() {
 	*x = OutcomesReply{}
-	mi := &file_verify_proto_msgTypes[10]
+	mi := &file_verify_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -637,7 +725,7 @@ func (x *OutcomesReply) String() string {
 func (*OutcomesReply) ProtoMessage() {}
 
 func (x *OutcomesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_verify_proto_msgTypes[10]
+	mi := &file_verify_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -650,7 +738,7 @@ func (x *OutcomesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutcomesReply.ProtoReflect.Descriptor instead.
 func (*OutcomesReply) Descriptor() ([]byte, []int) {
-	return file_verify_proto_rawDescGZIP(), []int{10}
+	return file_verify_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *OutcomesReply) GetDone() uint32 {
@@ -679,7 +767,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_verify_proto_msgTypes[11]
+	mi := &file_verify_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -691,7 +779,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_verify_proto_msgTypes[11]
+	mi := &file_verify_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -704,7 +792,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_verify_proto_rawDescGZIP(), []int{11}
+	return file_verify_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Outcome) GetNumber() uint32 {
@@ -778,7 +866,12 @@ const file_verify_proto_rawDesc = "" +
 	"\rExchangeReply\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\fR\x05state\x12\x14\n" +
 	"\x05roles\x18\x02 \x01(\tR\x05roles\x12\x14\n" +
-	"\x05build\x18\x03 \x01(\tR\x05build\"9\n" +
+	"\x05build\x18\x03 \x01(\tR\x05build\"H\n" +
+	"\x0fComputedRequest\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x16\n" +
+	"\x06tables\x18\x02 \x01(\fR\x06tables\"\x0f\n" +
+	"\rComputedReply\"9\n" +
 	"\x0fOutcomesRequest\x12\x10\n" +
 	"\x03run\x18\x01 \x01(\tR\x03run\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\rR\x05after\"V\n" +
@@ -795,10 +888,11 @@ const file_verify_proto_rawDesc = "" +
 	"\vComparisons\x12J\n" +
 	"\bOutcomes\x12\x1f.quorate.verify.OutcomesRequest\x1a\x1d.quorate.verify.OutcomesReply\x12K\n" +
 	"\vVerifyShard\x12\x1d.quorate.verify.VerifyRequest\x1a\x1b.quorate.verify.TableResult0\x01\x12D\n" +
-	"\x06Decide\x12\x1d.quorate.verify.DecideRequest\x1a\x1b.quorate.verify.TableResult2\x94\x01\n" +
+	"\x06Decide\x12\x1d.quorate.verify.DecideRequest\x1a\x1b.quorate.verify.TableResult2\xe0\x01\n" +
 	"\x06Patrol\x12>\n" +
 	"\x04Look\x12\x1b.quorate.verify.LookRequest\x1a\x19.quorate.verify.LookReply\x12J\n" +
-	"\bExchange\x12\x1f.quorate.verify.ExchangeRequest\x1a\x1d.quorate.verify.ExchangeReplyB)Z'quorate/sidecar/checks/compare/verifypbb\x06proto3"
+	"\bExchange\x12\x1f.quorate.verify.ExchangeRequest\x1a\x1d.quorate.verify.ExchangeReply\x12J\n" +
+	"\bComputed\x12\x1f.quorate.verify.ComputedRequest\x1a\x1d.quorate.verify.ComputedReplyB)Z'quorate/sidecar/checks/compare/verifypbb\x06proto3"
 
 var (
 	file_verify_proto_rawDescOnce sync.Once
@@ -812,7 +906,7 @@ func file_verify_proto_rawDescGZIP() []byte {
 	return file_verify_proto_rawDescData
 }
 
-var file_verify_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_verify_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_verify_proto_goTypes = []any{
 	(*VerifyRequest)(nil),   // 0: quorate.verify.VerifyRequest
 	(*TableResult)(nil),     // 1: quorate.verify.TableResult
@@ -823,29 +917,33 @@ var file_verify_proto_goTypes = []any{
 	(*LookReply)(nil),       // 6: quorate.verify.LookReply
 	(*ExchangeRequest)(nil), // 7: quorate.verify.ExchangeRequest
 	(*ExchangeReply)(nil),   // 8: quorate.verify.ExchangeReply
-	(*OutcomesRequest)(nil), // 9: quorate.verify.OutcomesRequest
-	(*OutcomesReply)(nil),   // 10: quorate.verify.OutcomesReply
-	(*Outcome)(nil),         // 11: quorate.verify.Outcome
+	(*ComputedRequest)(nil), // 9: quorate.verify.ComputedRequest
+	(*ComputedReply)(nil),   // 10: quorate.verify.ComputedReply
+	(*OutcomesRequest)(nil), // 11: quorate.verify.OutcomesRequest
+	(*OutcomesReply)(nil),   // 12: quorate.verify.OutcomesReply
+	(*Outcome)(nil),         // 13: quorate.verify.Outcome
 }
 var file_verify_proto_depIdxs = []int32{
 	2,  // 0: quorate.verify.TableResult.regions:type_name -> quorate.verify.RegionResult
 	3,  // 1: quorate.verify.RegionResult.differences:type_name -> quorate.verify.Difference
-	11, // 2: quorate.verify.OutcomesReply.unequal:type_name -> quorate.verify.Outcome
+	13, // 2: quorate.verify.OutcomesReply.unequal:type_name -> quorate.verify.Outcome
 	3,  // 3: quorate.verify.Outcome.differences:type_name -> quorate.verify.Difference
 	0,  // 4: quorate.verify.Verification.Verify:input_type -> quorate.verify.VerifyRequest
-	9,  // 5: quorate.verify.Comparisons.Outcomes:input_type -> quorate.verify.OutcomesRequest
+	11, // 5: quorate.verify.Comparisons.Outcomes:input_type -> quorate.verify.OutcomesRequest
 	0,  // 6: quorate.verify.Comparisons.VerifyShard:input_type -> quorate.verify.VerifyRequest
 	4,  // 7: quorate.verify.Comparisons.Decide:input_type -> quorate.verify.DecideRequest
 	5,  // 8: quorate.verify.Patrol.Look:input_type -> quorate.verify.LookRequest
 	7,  // 9: quorate.verify.Patrol.Exchange:input_type -> quorate.verify.ExchangeRequest
-	1,  // 10: quorate.verify.Verification.Verify:output_type -> quorate.verify.TableResult
-	10, // 11: quorate.verify.Comparisons.Outcomes:output_type -> quorate.verify.OutcomesReply
-	1,  // 12: quorate.verify.Comparisons.VerifyShard:output_type -> quorate.verify.TableResult
-	1,  // 13: quorate.verify.Comparisons.Decide:output_type -> quorate.verify.TableResult
-	6,  // 14: quorate.verify.Patrol.Look:output_type -> quorate.verify.LookReply
-	8,  // 15: quorate.verify.Patrol.Exchange:output_type -> quorate.verify.ExchangeReply
-	10, // [10:16] is the sub-list for method output_type
-	4,  // [4:10] is the sub-list for method input_type
+	9,  // 10: quorate.verify.Patrol.Computed:input_type -> quorate.verify.ComputedRequest
+	1,  // 11: quorate.verify.Verification.Verify:output_type -> quorate.verify.TableResult
+	12, // 12: quorate.verify.Comparisons.Outcomes:output_type -> quorate.verify.OutcomesReply
+	1,  // 13: quorate.verify.Comparisons.VerifyShard:output_type -> quorate.verify.TableResult
+	1,  // 14: quorate.verify.Comparisons.Decide:output_type -> quorate.verify.TableResult
+	6,  // 15: quorate.verify.Patrol.Look:output_type -> quorate.verify.LookReply
+	8,  // 16: quorate.verify.Patrol.Exchange:output_type -> quorate.verify.ExchangeReply
+	10, // 17: quorate.verify.Patrol.Computed:output_type -> quorate.verify.ComputedReply
+	11, // [11:18] is the sub-list for method output_type
+	4,  // [4:11] is the sub-list for method input_type
 	4,  // [4:4] is the sub-list for extension type_name
 	4,  // [4:4] is the sub-list for extension extendee
 	0,  // [0:4] is the sub-list for field type_name
@@ -862,7 +960,7 @@ func file_verify_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_verify_proto_rawDesc), len(file_verify_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

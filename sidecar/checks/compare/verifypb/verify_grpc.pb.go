@@ -328,6 +328,7 @@ var Comparisons_ServiceDesc = grpc.ServiceDesc{
 const (
 	Patrol_Look_FullMethodName     = "/quorate.verify.Patrol/Look"
 	Patrol_Exchange_FullMethodName = "/quorate.verify.Patrol/Exchange"
+	Patrol_Computed_FullMethodName = "/quorate.verify.Patrol/Computed"
 )
 
 // PatrolClient is the client API for Patrol service.
@@ -340,6 +341,8 @@ type PatrolClient interface {
 	Look(ctx context.Context, in *LookRequest, opts ...grpc.CallOption) (*LookReply, error)
 	// Exchange leaves both regions with the newer of their states.
 	Exchange(ctx context.Context, in *ExchangeRequest, opts ...grpc.CallOption) (*ExchangeReply, error)
+	// Computed asks for a comparison of tables whose rows the caller has computed itself. It fails unless the region leads main.
+	Computed(ctx context.Context, in *ComputedRequest, opts ...grpc.CallOption) (*ComputedReply, error)
 }
 
 type patrolClient struct {
@@ -370,6 +373,16 @@ func (c *patrolClient) Exchange(ctx context.Context, in *ExchangeRequest, opts .
 	return out, nil
 }
 
+func (c *patrolClient) Computed(ctx context.Context, in *ComputedRequest, opts ...grpc.CallOption) (*ComputedReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ComputedReply)
+	err := c.cc.Invoke(ctx, Patrol_Computed_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // PatrolServer is the server API for Patrol service.
 // All implementations must embed UnimplementedPatrolServer
 // for forward compatibility.
@@ -380,6 +393,8 @@ type PatrolServer interface {
 	Look(context.Context, *LookRequest) (*LookReply, error)
 	// Exchange leaves both regions with the newer of their states.
 	Exchange(context.Context, *ExchangeRequest) (*ExchangeReply, error)
+	// Computed asks for a comparison of tables whose rows the caller has computed itself. It fails unless the region leads main.
+	Computed(context.Context, *ComputedRequest) (*ComputedReply, error)
 	mustEmbedUnimplementedPatrolServer()
 }
 
@@ -395,6 +410,9 @@ func (UnimplementedPatrolServer) Look(context.Context, *LookRequest) (*LookReply
 }
 func (UnimplementedPatrolServer) Exchange(context.Context, *ExchangeRequest) (*ExchangeReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Exchange not implemented")
+}
+func (UnimplementedPatrolServer) Computed(context.Context, *ComputedRequest) (*ComputedReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Computed not implemented")
 }
 func (UnimplementedPatrolServer) mustEmbedUnimplementedPatrolServer() {}
 func (UnimplementedPatrolServer) testEmbeddedByValue()                {}
@@ -453,6 +471,24 @@ func _Patrol_Exchange_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Patrol_Computed_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ComputedRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PatrolServer).Computed(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Patrol_Computed_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PatrolServer).Computed(ctx, req.(*ComputedRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Patrol_ServiceDesc is the grpc.ServiceDesc for Patrol service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -467,6 +503,10 @@ var Patrol_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Exchange",
 			Handler:    _Patrol_Exchange_Handler,
+		},
+		{
+			MethodName: "Computed",
+			Handler:    _Patrol_Computed_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
