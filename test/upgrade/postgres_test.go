@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -90,9 +89,9 @@ func TestUpgradePostgres(t *testing.T) {
 			paxosctl("leader", "transfer", "--to", order[0])
 		}
 		c.AllowCopy(region)
-		replaceServer(ctx, t, c, region, bin, func(server *postgres.Server, old string) error {
+		c.ReplaceServer(ctx, region, bin, func(server *postgres.Server, old string) error {
 			writers.AwaitProgress(t, 20, time.Minute) // Writes do not wait for the server to return.
-			return startEmpty(ctx)(server, old)
+			return cluster.StartEmpty(ctx)(server, old)
 		})
 		awaitWell(c, region, admin.StateFollowing)
 		writers.AwaitProgress(t, 100, time.Minute)
@@ -147,7 +146,7 @@ func TestMixedPostgres(t *testing.T) {
 	c.HandOver("r2")
 	c.Exec("r2", "CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (1)")
 	c.AllowCopy("r1")
-	replaceServer(ctx, t, c, "r1", bin, startEmpty(ctx))
+	c.ReplaceServer(ctx, "r1", bin, cluster.StartEmpty(ctx))
 	awaitWell(c, "r1", admin.StateFollowing)
 	c.AwaitEqual()
 
@@ -191,7 +190,7 @@ func TestMixedPostgres(t *testing.T) {
 	}
 }
 
-// putBack undoes replaceServer: the region gets its old server again.
+// putBack undoes ReplaceServer: the region gets its old server again.
 func putBack(t *testing.T, c *cluster.Cluster, region string) {
 	t.Helper()
 	c.Do("stop the server of "+region, func(ctx context.Context) error { return c.StopPostgres(ctx, region, syscall.SIGINT) })
@@ -222,7 +221,7 @@ func TestPgUpgradeOfTheOnlyDatabase(t *testing.T) {
 	c.Exec("r1", "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots") // refused by pg_upgrade of 17 and newer
 	// PostgreSQL 15.20 keeps this option on every column, and releases that appeared before it refuse to take it over.
 	c.Exec("r1", "SET synchronous_commit = local", "UPDATE pg_attribute SET attoptions = NULL WHERE attoptions::text LIKE '{pg_attver=%}'")
-	replaceServer(ctx, t, c, "r1", bin, func(server *postgres.Server, old string) error {
+	c.ReplaceServer(ctx, "r1", bin, func(server *postgres.Server, old string) error {
 		installed, err := postgres.BinDir()
 		if err == nil && major == 18 { // the first whose initdb turns them on
 			err = server.Run(ctx, "pg_checksums", "--disable", "-D", server.DataDir())
@@ -280,7 +279,7 @@ func TestEmptyServerTakesNoWrites(t *testing.T) {
 	c := cluster.Start(t, cluster.Options{Regions: 3, Witnesses: []string{"r2", "r3"}, Durability: &none})
 	c.Exec("r1", "CREATE TABLE t (id int PRIMARY KEY)")
 	c.AllowCopy("r1") // It needs one, and gets none.
-	replaceServer(ctx, t, c, "r1", installed, startEmpty(ctx))
+	c.ReplaceServer(ctx, "r1", installed, cluster.StartEmpty(ctx))
 	c.Eventually(30*time.Second, "HEALTH says that nothing can seed r1", func(context.Context) error {
 		if s := c.Region("r1"); s.State != admin.StateSeeding || !strings.Contains(s.Health, "no other region has a database: restore") {
 			return fmt.Errorf("it is %s: %s", s.State, s.Health)
@@ -295,17 +294,6 @@ func TestEmptyServerTakesNoWrites(t *testing.T) {
 	}
 }
 
-// startEmpty returns what starts a new server with an empty database.
-func startEmpty(ctx context.Context) func(*postgres.Server, string) error {
-	return func(server *postgres.Server, _ string) error {
-		if _, err := server.Start(ctx); err != nil {
-			return err
-		}
-		// The password is that of the sandbox, with another salt.
-		return server.Run(ctx, "psql", "-X", "-v", "ON_ERROR_STOP=1", "-d", server.DSN("postgres"), "-c", "ALTER ROLE postgres PASSWORD 'postgres'", "-c", "CREATE DATABASE app")
-	}
-}
-
 // awaitWell waits until a region is in a state, and nothing is wrong with it.
 func awaitWell(c *cluster.Cluster, region, state string) {
 	c.Eventually(2*time.Minute, region+" on the new server", func(context.Context) error {
@@ -314,32 +302,4 @@ func awaitWell(c *cluster.Cluster, region, state string) {
 		}
 		return nil
 	})
-}
-
-// replaceServer stops the server of a region, and gives the region the data directory of a new
-// one, which fill prepares and starts.
-func replaceServer(ctx context.Context, t *testing.T, c *cluster.Cluster, region, bin string, fill func(server *postgres.Server, old string) error) {
-	t.Helper()
-	c.Do("stop the server of "+region, func(ctx context.Context) error { return c.StopPostgres(ctx, region, syscall.SIGINT) })
-	conn, err := pgx.ParseConfig(c.DSN(region))
-	if err != nil {
-		t.Fatal(err)
-	}
-	data := c.Region(region).DataDirs["postgres"]
-	if err := os.Rename(data, data+".old"); err != nil {
-		t.Fatal(err)
-	}
-	// Where the sandbox looks for its own: it stops this one too.
-	server := &postgres.Server{BinDir: bin, Dir: filepath.Dir(data), Port: int(conn.Port), Spawn: func(cmd *exec.Cmd) error {
-		// Ended with this test's thread, so that nothing stays behind where the test is killed.
-		runtime.LockOSThread()
-		cmd.SysProcAttr.Pdeathsig = syscall.SIGQUIT
-		return cmd.Start()
-	}}
-	if err = server.Init(ctx); err == nil {
-		err = fill(server, data+".old")
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
 }
