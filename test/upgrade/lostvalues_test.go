@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -23,21 +22,12 @@ import (
 // find and mend that with the released programs, so that the next leader has the values. A restore does not pass such
 // a row unless it is told to, and the upgraded cluster compares itself without waiting for the next day.
 func TestLostValuesAreMendedBeforeTheUpgrade(t *testing.T) {
-	const exitDiffers = 7
 	old := programsOf(t.Context(), t, releasedWithPieces)
 	cluster.Binaries(t)
 	ctx, cancel := context.WithTimeout(t.Context(), clusterWithin)
 	defer cancel()
 	r := found(ctx, t, old, "--backup")
-	released := func(wantExit int, args ...string) string {
-		t.Helper()
-		cmd := exec.CommandContext(ctx, filepath.Join(old, "paxosctl"), append(args, "--dir", r.Dir)...)
-		out, err := cmd.CombinedOutput()
-		if t.Logf("paxosctl %s\n%s", strings.Join(args, " "), out); cmd.ProcessState.ExitCode() != wantExit {
-			t.Fatalf("%v, want exit code %d", err, wantExit)
-		}
-		return string(out)
-	}
+	released := r.commandsOf(ctx, old)
 	leader, followers := r.Leader(), r.Others(r.Leader())
 	r.levels(leader, catalog.LevelPieces)
 	r.exec("CREATE TABLE orders (id int PRIMARY KEY)", "CREATE TABLE notes (id int)", "CREATE TABLE staged (id int PRIMARY KEY, note text)")
@@ -51,17 +41,7 @@ func TestLostValuesAreMendedBeforeTheUpgrade(t *testing.T) {
 		t.Fatal("paxosctl verify does not name both tables")
 	}
 	released(0, "verify", "public.orders", "--repair")
-	released(0, "cluster", "adopt")
-	released(0, "member", "drain", followers[1])
-	r.AllowCopy(followers...)
-	for _, region := range followers {
-		released(0, "replay", "seed", "--region", region)
-		r.Eventually(3*time.Minute, "the new copy of "+region, func(ctx context.Context) error { return hasValues(ctx, r.DSN(region)) })
-		r.AwaitEqual(leader, region)
-		if region == followers[0] {
-			released(0, "member", "undrain", followers[1])
-		}
-	}
+	r.seedFollowers(released, hasValues)
 	released(0, "verify")
 	r.backsUp("stored image", true)
 	if now := r.Leader(); now != leader {
