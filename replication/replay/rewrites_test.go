@@ -62,6 +62,7 @@ func TestRewrites(t *testing.T) {
 		"ALTER TABLE t ALTER id TYPE positive, ADD p positive DEFAULT 3, ADD UNIQUE (v)":                                                         false,
 		"ALTER TABLE t ADD h text GENERATED ALWAYS AS (v || (j->>'b')) STORED":                                                                   false,
 		"ALTER TABLE t OWNER TO pg_monitor; ALTER TABLE heir OWNER TO pg_monitor; SET LOCAL ROLE pg_monitor; ALTER TABLE t ALTER id TYPE bigint": false,
+		"DROP TABLE heir; ALTER TABLE t ALTER j TYPE jsonb USING t.j::jsonb, ALTER at TYPE timestamptz USING at::date AT TIME ZONE 'UTC'":        false,
 		"ALTER TABLE t SET ACCESS METHOD other":                                                                                                  false,
 		"DO $$ BEGIN EXECUTE 'SELECT 1; ALTER TABLE t ALTER v SET NOT NULL; ALTER TABLE t ALTER id TYPE bigint'; END $$":                         false,
 		"ALTER TABLE t ADD c text DEFAULT lie('x'), ALTER c SET DEFAULT ''":                                                                      false,

@@ -43,7 +43,8 @@ const entries = `
 	  FROM pg_proc p WHERE quorate.is_alike_function(p) AND NOT EXISTS (SELECT FROM pg_cast c WHERE c.castfunc = p.oid AND c.castsource = c.casttarget)
 	UNION ALL
 	SELECT '%s::' || modified, ARRAY[type] FROM (VALUES ('numeric(8, 1)', 'numeric'), ('varchar(2)', 'text'), ('char(3)', 'text'),
-	       ('timestamp(2)', 'timestamp without time zone'), ('timestamp AT TIME ZONE ''Asia/Tokyo''', 'timestamp with time zone')) m (modified, type)`
+	       ('timestamp(2)', 'timestamp without time zone'), ('timestamp AT TIME ZONE ''Asia/Tokyo''', 'timestamp with time zone'),
+	       ('date AT TIME ZONE ''Asia/Tokyo''', 'date')) m (modified, type)`
 
 func serverOf(t *testing.T, major string) *pgx.Conn {
 	t.Helper()

@@ -56,11 +56,12 @@ DECLARE
     target oid;
 BEGIN
     IF parts IS NULL THEN
+        expression := regexp_replace(expression, '^(?:[^ ()]+ [.] )+', ''); -- the table's name, and that of its schema
         RETURN CASE WHEN expression !~ ' ' AND expression !~ '^(?:current_[a-z_]+|local[a-z]+|[a-z_]*user)$' AND quorate.name_of(expression) = altered THEN former END;
     END IF;
     within := quorate.converted_type(parts[1], altered, former, path);
     IF expression LIKE '% at time zone' THEN
-        RETURN CASE within WHEN 'timestamp'::regtype THEN 'timestamptz'::regtype WHEN 'timestamptz'::regtype THEN 'timestamp'::regtype END;
+        RETURN CASE WHEN within = 'timestamp'::regtype THEN 'timestamptz'::regtype WHEN within = ANY ('{date,timestamptz}'::regtype[]) THEN 'timestamp'::regtype END;
     ELSIF parts[2] IS NULL OR within IS NULL THEN
         RETURN within;
     END IF;
