@@ -115,7 +115,7 @@ func TestRewriteThatCannotFit(t *testing.T) {
 	if !p.sends(s, "SET LOCAL quorate.compute_rewrites = on; ALTER TABLE t ALTER v TYPE text USING upper(v)", `"computed": [{"table": "t`) {
 		t.Error("the message does not name the tables that are to be compared")
 	}
-	p.carried(s, "DELETE FROM t WHERE id > 100; ANALYZE t", "VACUUM ANALYZE t", "ALTER TABLE t ALTER v TYPE text USING lower(v)")
+	p.carried(s, "DELETE FROM t WHERE id > 100; ALTER TABLE t ALTER v TYPE text USING upper(v)", "VACUUM ANALYZE t", "ALTER TABLE t ALTER v TYPE text USING lower(v)")
 }
 
 // TestValuesBeforeTheirLevel: while a region may be unable to take the leader's values, a command that needs that is refused.

@@ -151,9 +151,10 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.least_bytes(relation oid) RETURNS numeric
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT least(size, greatest(
-               (SELECT sum(s.stawidth * (1 - s.stanullfrac)) FROM pg_statistic s WHERE s.starelid = c.oid AND NOT s.stainherit) * greatest(c.reltuples, live),
+               (SELECT sum(s.stawidth * (1 - s.stanullfrac)) FROM pg_statistic s WHERE s.starelid = c.oid AND NOT s.stainherit) * greatest(c.reltuples - pg_stat_get_dead_tuples(c.oid) - deleted, live),
                size * live::float8 / greatest(1, pg_stat_get_tuples_inserted(c.oid) + pg_stat_get_tuples_updated(c.oid), live) - 28 * live))::numeric / 2
-      FROM pg_class c, pg_table_size(c.oid) size, pg_stat_get_live_tuples(c.oid) live WHERE c.oid = relation AND c.relkind = 'r' LIMIT 1
+      FROM pg_class c, pg_table_size(c.oid) size, pg_stat_get_xact_tuples_deleted(c.oid) deleted, greatest(0, pg_stat_get_live_tuples(c.oid) - deleted) live
+     WHERE c.oid = relation AND c.relkind = 'r' LIMIT 1
 $$;
 
 -- weigh_rewrite runs before a table is rewritten. It refuses a command whose rows would travel, and clearly cannot fit into the
