@@ -11,6 +11,10 @@ import (
 // region gets the leader's result where running the command again could give another.
 type effects struct {
 	buildEffects
+	Statement string            `json:"statement"`
+	Settings  map[string]string `json:"settings"`
+	// Computed are tables that the command rewrites without sending their rows, because their owner has asked for that.
+	Computed []tableName `json:"computed"`
 	// Empties are tables whose rows follow in separate messages.
 	Empties []tableName `json:"empties"`
 	// Missing are the values of a new column in rows that existed before it.
@@ -55,6 +59,13 @@ func (a *applier) ddl(c *entry.Change) error {
 	if err := a.noteNumbers(values); err != nil {
 		return err
 	}
+	content := c.Content
+	if a.s.fallbacks.skippedDefaults >= a.slot {
+		var err error
+		if content, err = a.withoutDefaults(&e, content); err != nil {
+			return err
+		}
+	}
 	var hollows []hollow
 	if a.s.fallbacks.hollows[a.slot] {
 		if err := a.settle(); err != nil {
@@ -65,7 +76,10 @@ func (a *applier) ddl(c *entry.Change) error {
 			return err
 		}
 	}
-	if err := a.withoutDomainChecks(&e, func() error { return a.command("schema change", a.s.cfg.DDL, c.Content) }); err != nil {
+	if err := a.withoutDomainChecks(&e, func() error { return a.command("schema change", a.s.cfg.DDL, content) }); err != nil {
+		if len(e.newDefaults()) > 0 {
+			a.s.fallbacks.refusedDefaults = a.slot
+		}
 		return err
 	}
 	if err := a.fillIn(hollows); err != nil {

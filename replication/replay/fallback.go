@@ -20,6 +20,10 @@ type fallback struct {
 // fallbacks are tried in this order. Each is turned on once for a table, slot or index, so the
 // attempts of a batch are bounded.
 var fallbacks = []fallback{
+	{
+		matches: (*fallbackState).canSkipDefaults, enable: (*fallbackState).enableSkipDefaults,
+		message: "replaying a schema change without evaluating the defaults of its new columns: the region that made it has done so",
+	},
 	{matches: (*fallbackState).canTrustDomains, enable: (*fallbackState).enableTrustDomains},
 	{
 		matches: (*fallbackState).canHollow, enable: (*fallbackState).enableHollow,
@@ -75,8 +79,10 @@ type fallbackState struct {
 	stores  map[string]time.Time // tables whose generated columns get the leader's values, and until when
 	numbers map[string]time.Time // tables whose identity columns can be updated, and until when
 
-	trustedDomains uint64 // the last slot whose schema changes run without the checks of domains
-	plansOutdated  bool   // they may have overrides that have ended
+	refusedDefaults uint64 // the last slot with a refused command that evaluates defaults
+	skippedDefaults uint64 // the slot up to which commands do without that
+	trustedDomains  uint64 // the slot up to which schema changes run without the checks of domains
+	plansOutdated   bool   // they may have overrides that have ended
 
 	// For the present batch only.
 	blind    map[string]bool // see overrides

@@ -23,7 +23,7 @@ func TestBuildsEndBeforeIndexIdles(t *testing.T) {
 
 // TestFallbacksEnd repeats one refusal: each fallback that fits is tried once, in order.
 func TestFallbacksEnd(t *testing.T) {
-	const domains, hollow, lend, lenient, lift, rowByRow, idle, compress = 0, 1, 2, 3, 6, 7, 10, 11
+	const domains, hollow, lend, lenient, lift, rowByRow, idle, compress = 1, 2, 3, 4, 7, 8, 11, 12
 	row := func(code, constraint string) error {
 		return &ConflictError{Slot: 7, Table: "public.t", Err: &pgconn.PgError{Code: code, SchemaName: "public", ConstraintName: constraint}}
 	}

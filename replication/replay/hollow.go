@@ -42,14 +42,14 @@ func refusedRows(err error) bool {
 // appears empty, that helps a command which rewrites its table.
 func (f *fallbackState) canTrustDomains(r refusal) bool {
 	pg, ok := errors.AsType[*pgconn.PgError](r.err)
-	return ok && pg.TableName == "" && f.canHollow(r) && f.trustedDomains != r.conflict.Slot
+	return ok && pg.TableName == "" && f.canHollow(r) && f.trustedDomains < r.conflict.Slot
 }
 
 func (f *fallbackState) enableTrustDomains(r refusal) { f.trustedDomains = r.conflict.Slot }
 
 // withoutDomainChecks runs a command that changes a table while no domain has a check, if the fallback asks for that.
 func (a *applier) withoutDomainChecks(e *effects, run func() error) error {
-	if a.s.fallbacks.trustedDomains != a.slot || e.Tag != "ALTER TABLE" {
+	if a.s.fallbacks.trustedDomains < a.slot || e.Tag != "ALTER TABLE" {
 		return run()
 	}
 	if err := a.settle(); err != nil {

@@ -100,6 +100,33 @@ func TestRewrites(t *testing.T) {
 	p.carried(s, table, "ALTER TABLE t ADD c int DEFAULT 5", "VACUUM FULL t", "ALTER TABLE t ALTER c SET NOT NULL; ALTER TABLE t ADD IF NOT EXISTS c int DEFAULT 5")
 }
 
+// TestDefaultsThatFailInFollowers: a follower does not need a default whose result it gets from the leader.
+func TestDefaultsThatFailInFollowers(t *testing.T) {
+	p, s := installedAt(t, catalog.LevelValues)
+	p.carried(s, lies, `CREATE FUNCTION insist(text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$BEGIN RETURN $1 || 1 / (public.only_here('') IS NULL)::int; END$$`)
+	for _, statement := range []string{
+		`ALTER TABLE t ADD c text DEFAULT insist('a "b", \ ''') NOT NULL, ADD UNIQUE (id, c), ADD d text[] DEFAULT ARRAY[lie('x'), NULL]`,
+		"ALTER TABLE t ADD c text NOT NULL DEFAULT only_there('x'), ADD UNIQUE (id, c), ALTER c SET DEFAULT ''",
+		"INSERT INTO t TABLE t; ALTER TABLE t ADD c text DEFAULT only_here('x'), ADD UNIQUE (id, c)",
+		"ALTER TABLE t ADD c text NOT NULL DEFAULT insist('x') || random()",
+		"ALTER TABLE t ADD c text DEFAULT insist('x'), ADD IF NOT EXISTS v text DEFAULT lie('y'), ALTER n TYPE bigint",
+		"TRUNCATE t; ALTER TABLE t ADD c text DEFAULT insist('x') || random()",
+	} {
+		p.carried(s, `DROP TABLE IF EXISTS t; CREATE TABLE t (id int, n int, v text) PARTITION BY HASH (id);
+			CREATE TABLE t0 PARTITION OF t FOR VALUES WITH (MODULUS 1, REMAINDER 0); INSERT INTO t VALUES (1, 1, 'a')`)
+		p.do(statement)
+		p.apply(s, p.transactions())
+		if s.retries.Swap(0) == 0 {
+			t.Errorf("%s: the follower has accepted it at once, so nothing was tested", statement)
+		}
+		p.carried(s, "SELECT /* "+statement+" */")
+		const defaults = "SELECT string_agg(pg_get_expr(adbin, adrelid), ' ' ORDER BY adrelid, adnum) FROM pg_attrdef WHERE adrelid IN ('t'::regclass, 't0'::regclass)"
+		if want, got := one[string](t, p.source, defaults), one[string](t, p.target, defaults); got != want {
+			t.Errorf("%s: the defaults are %s, want %s", statement, got, want)
+		}
+	}
+}
+
 // TestRewriteThatCannotFit: such a command fails before it converts a row, and its hint names the way out.
 func TestRewriteThatCannotFit(t *testing.T) {
 	p, s := installedAt(t, catalog.LevelValues)
