@@ -26,9 +26,9 @@ CATALOG_SAMPLE := Fence|FenceAfterRestart|Guard|Announce|WaitingCommits|Settle|O
 REPLAY_SAMPLE := Types|TableShapes|InstalledDatabases|Conflicts|DDLAndMarksAtTheirPlace|Fragments|ReaderInTheWay|SharedConnectionGoesOn
 # What these leave out under -short needs Jaeger, SeaweedFS, Chromium or a second simulator.
 RELEASE := ./backup/store ./test/release ./test/sim/mutants ./tracing
-# These generate their inputs, and take minutes of processor time in full. make test runs a part of all but the last three,
+# These generate their inputs, and take minutes of processor time in full. make test runs a part of all but the last four,
 # and make test-generated the short forms of the rest.
-GENERATING := ./paxosgroup ./paxosgroup/slotlog ./test/sim ./test/decoding ./test/differential ./test/parity
+GENERATING := ./paxosgroup ./paxosgroup/slotlog ./test/sim ./test/decoding ./test/differential ./test/parity ./test/values
 # make test-long leaves these out, and make test-release runs them with all of test/cluster. They have many regions or
 # clients, or much data.
 HEAVY_CLUSTERS := ^Test(BackupsGoOn|FlexibleQuorums|GrowAndShrink|RecoveryInterrupted|RegionsCompareThemselves|RulesOfFive|Runbooks|SlotsFollowTheMembers|SlotsKeepTheLog|ThreeOfFiveDestroyed|TransfersArePauses|WitnessAndLearner)$$|^TestOperations$$/^(index_builds_meet_faults|large_transaction|seed_killed_half_way)$$
@@ -120,13 +120,15 @@ step-short-tools:
 	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 5m -short ./drivers
 
 test-generated: versions build ## short forms of the explorer, the log's crash test, the storms of elections and random SQL
-	+@$(call steps,-j1 --keep-going step-short-consensus step-short-differential step-short-parity step-short-decoding)
+	+@$(call steps,-j1 --keep-going step-short-consensus step-short-differential step-short-values step-short-parity step-short-decoding)
 
 step-short-consensus:
 	@$(GO_TEST) -timeout 10m -short -run '^Test($(SLOW_CONSENSUS))$$' ./paxosgroup ./paxosgroup/slotlog
 	@$(call have_run,$(SLOW_CONSENSUS))
 step-short-differential:
 	@$(GO_TEST) -timeout 20m ./test/differential
+step-short-values:
+	@$(GO_TEST) -timeout 20m ./test/values
 step-short-parity:
 	@$(GO_TEST) -timeout 10m ./test/parity
 step-short-decoding:
@@ -134,7 +136,7 @@ step-short-decoding:
 	@$(call have_run,Decoding)
 
 # WITHOUT names steps to leave out.
-RELEASE_STEPS := generating many-statements further-statements differential-mutants parity decoding race-units race-bubbles race-servers release chart tools pools applications clients upgrades versions many-groups speed chaos stalls chaos-mutants
+RELEASE_STEPS := generating many-statements further-statements differential-mutants values newer-values mixed-values parity decoding race-units race-bubbles race-servers release chart tools pools applications clients upgrades versions many-groups speed chaos stalls chaos-mutants
 test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, applications, PostgreSQL 16 to 19, and upgrades from all released commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
@@ -148,6 +150,12 @@ step-further-statements:
 	@$(GO_TEST) -timeout 40m -run '^TestDifferential$$' ./test/differential -differential.duration=5m -differential.kills -differential.database=further
 step-differential-mutants:
 	@$(GO_TEST) -timeout 1h -run '^TestMutants$$' ./test/differential -differential.mutants
+step-values:
+	@$(GO_TEST) -timeout 1h ./test/values -values.duration=20m
+step-newer-values:
+	@bin=$$(test/versions/fetch.sh 18) && QUORATE_POSTGRES_BIN=$$bin $(GO_TEST) -timeout 1h ./test/values -values.duration=20m
+step-mixed-values:
+	@bin=$$(test/versions/fetch.sh 18) && $(GO_TEST) -timeout 1h ./test/values -values.duration=20m -values.newer=$$bin
 step-parity:
 	@$(GO_TEST) -timeout 1h ./test/parity -parity.duration=10m -parity.mutants
 step-decoding:
