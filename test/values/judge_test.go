@@ -14,7 +14,8 @@ import (
 )
 
 // judgeSchema has what the checks need in each region. judge.facts lists all that must be equal in a schema, in a form
-// on which major versions agree. So a view counts by its rows, a NOT NULL is no constraint, and a partition has no identity.
+// on which major versions agree. So a view counts by its rows, a NOT NULL is no constraint, a partition has no identity,
+// and no name has quotes.
 const judgeSchema = `
 CREATE SCHEMA judge;
 CREATE EXTENSION amcheck SCHEMA judge;
@@ -26,7 +27,7 @@ DECLARE
 BEGIN
     FOR c IN SELECT oid, relname, relkind, relpartbound FROM pg_class WHERE relnamespace = schema::regnamespace AND relkind IN ('r', 'p', 'v', 'm') LOOP
         RETURN QUERY
-        SELECT 'the definition of ' || c.relname, d.line FROM (
+        SELECT 'the definition of ' || c.relname, replace(d.line, '"', '') FROM (
             SELECT concat_ws(' ', a.attname, format_type(a.atttypid, a.atttypmod), a.attnotnull, CASE WHEN c.relpartbound IS NULL THEN a.attidentity END,
                              a.attgenerated, pg_get_expr(e.adbin, e.adrelid))
               FROM pg_attribute a LEFT JOIN pg_attrdef e ON e.adrelid = a.attrelid AND e.adnum = a.attnum WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped

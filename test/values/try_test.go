@@ -23,6 +23,7 @@ type try struct {
 	schema, owner string
 	sessions      map[string]*pgx.Conn
 	transcript    []string
+	definitions   []string // the schema changes that have taken effect
 }
 
 // The sessions of a try. Both of the others act between the statements of the first.
@@ -61,20 +62,20 @@ func (y *try) play() error {
 		prompt, release = slices.Delete(slices.Clone(followers), late, late+1), y.holdBack(followers[late])
 		defer release()
 	}
-	if err := y.run(client, "CREATE SCHEMA "+y.schema+"; "+objects); err != nil {
+	if err := y.define(client, "CREATE SCHEMA "+y.schema+"; "+objects); err != nil {
 		return err
 	}
 	castLies := y.owner == superuser && y.chance(3) && !*honest
 	if castLies {
-		y.run(client, lyingCast)
+		y.define(client, lyingCast)
 	}
 	if y.chance(3) {
 		y.run(client, y.fill("SET TimeZone = '{Asia/Tokyo|America/St_Johns}'; SET DateStyle = '{ISO|SQL, DMY}'"))
 	}
-	for wanted, made := 2+y.IntN(2), 0; made < wanted; {
+	for wanted, made, failed := 2+y.IntN(2), 0, 0; made < wanted; {
 		if y.changeSchema(client, strings.Join(y.createTable(), "; ")) == nil {
 			made++
-		} else if len(y.transcript) > 50 {
+		} else if failed++; failed > 50 {
 			return errors.New("no table can be created")
 		}
 	}
@@ -140,7 +141,12 @@ func (y *try) step() {
 func (y *try) transaction(session string) {
 	large := y.chance(3)
 	y.run(session, y.fill("BEGIN{||| ISOLATION LEVEL REPEATABLE READ}"))
-	saved := false
+	saved, atBegin, atSavepoint := false, len(y.definitions), 0
+	rollBack := func() {
+		y.run(session, "ROLLBACK TO s")
+		y.definitions = y.definitions[:atSavepoint]
+		y.readTables(session)
+	}
 	for range 3 + y.IntN(5) {
 		var err error
 		switch n := y.IntN(12); {
@@ -153,10 +159,9 @@ func (y *try) transaction(session string) {
 		case n == 3 && y.chance(3):
 			err = y.run(session, y.truncate())
 		case n < 6 && !saved:
-			saved = y.run(session, "SAVEPOINT s") == nil
+			saved, atSavepoint = y.run(session, "SAVEPOINT s") == nil, len(y.definitions)
 		case n < 6:
-			y.run(session, "ROLLBACK TO s")
-			y.readTables(session)
+			rollBack()
 		default:
 			err = y.run(session, y.write(large && y.chance(2)))
 		}
@@ -164,11 +169,13 @@ func (y *try) transaction(session string) {
 			if !saved {
 				break
 			}
-			y.run(session, "ROLLBACK TO s")
-			y.readTables(session)
+			rollBack()
 		}
 	}
-	y.run(session, y.fill("{COMMIT|COMMIT|COMMIT|COMMIT|COMMIT|ROLLBACK}"))
+	end, failed := y.fill("{COMMIT|COMMIT|COMMIT|COMMIT|COMMIT|ROLLBACK}"), y.session(session).PgConn().TxStatus() == 'E'
+	if y.run(session, end) != nil || failed || end == "ROLLBACK" {
+		y.definitions = y.definitions[:atBegin]
+	}
 	y.readTables(session)
 }
 
@@ -195,8 +202,21 @@ func (y *try) session(name string) *pgx.Conn {
 	return y.sessions[name]
 }
 
-func (y *try) changeSchema(session, sql string) error {
+// define runs a schema change, and remembers it.
+func (y *try) define(session, sql string) error {
 	err := y.run(session, sql)
+	if err == nil {
+		y.definitions = append(y.definitions, sql)
+	}
+	return err
+}
+
+func (y *try) changeSchema(session, sql string) error {
+	if y.isUnknown(sql) {
+		y.tally.unknown++
+		return errUnknownCommand
+	}
+	err := y.define(session, sql)
 	if err == nil {
 		y.tally.schemaChanges++
 		y.readTables(session)

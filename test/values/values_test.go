@@ -75,6 +75,7 @@ func TestValues(t *testing.T) {
 type tally struct {
 	statements, accepted, schemaChanges int
 	comparisons, indexes, restores      int
+	unknown                             int // commands that only the leader's version might accept
 	failures                            []string
 	errors                              map[string]int // Quorate's refusals, by their text
 }
@@ -82,6 +83,9 @@ type tally struct {
 func (t *tally) String() string {
 	lines := []string{fmt.Sprintf("%d of %d statements accepted, of which %d change the schema; %d comparisons, %d checks of an index, %d restores; %d failures",
 		t.accepted, t.statements, t.schemaChanges, t.comparisons, t.indexes, t.restores, len(t.failures))}
+	if t.unknown > 0 {
+		lines = append(lines, fmt.Sprintf("%d schema changes were not run, because a plain server of the other version refuses them", t.unknown))
+	}
 	for _, text := range slices.Sorted(maps.Keys(t.errors)) {
 		lines = append(lines, fmt.Sprintf("refused %d times: %s", t.errors[text], text))
 	}

@@ -19,6 +19,9 @@ import (
 
 const superuser, ordinaryRole = "postgres", "tenant"
 
+// newerRegion gets the newer version of PostgreSQL, if there is one.
+const newerRegion = "r2"
+
 // hangsAfter ends a statement or a wait that would go on for ever.
 const hangsAfter = 3 * time.Minute
 
@@ -31,6 +34,8 @@ type world struct {
 	leader    string
 	observers map[string]*pgx.Conn // by region
 	marker    int
+
+	olderPlain, newerPlain *pgx.Conn // servers without Quorate, if the versions are mixed
 
 	imaged, passed []string // the schemas of the tries that have passed in the round before, and in this one
 }
@@ -45,7 +50,12 @@ func start(t *testing.T, totals *tally) *world {
 	w.Exec(w.Leader(), "CREATE ROLE "+ordinaryRole+" LOGIN", "GRANT CREATE ON DATABASE app TO "+ordinaryRole, judgeSchema, "SET ROLE "+ordinaryRole, liesSchema)
 	w.oldest = pgversion.Major(w.observer("r1").PgConn().ParameterStatus("server_version"))
 	if *newer != "" {
-		w.upgradeServer("r2")
+		older, err := postgres.BinDir()
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.olderPlain, w.newerPlain = w.plainServer(older), w.plainServer(*newer)
+		w.upgradeServer(newerRegion)
 	}
 	w.Backup(true)
 	w.lead(*leads)
