@@ -62,6 +62,14 @@ var undumpedKinds = []undumpedKind{
 	{"has default", inheritedColumns("atthasdef"),
 		`SELECT format('ALTER TABLE ONLY %s ALTER %I DROP DEFAULT', relation::regclass, name)
 		   FROM want JOIN pg_attribute ON attrelid = relation AND attname = name WHERE atthasdef AND NOT value::bool AND attgenerated = ''`},
+	// From version 17 on a child can get another expression for a column that it only inherits, and a dump lists no such column.
+	{"generation expression",
+		`SELECT a.attrelid, a.attname, pg_get_expr(d.adbin, d.adrelid)
+		   FROM pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum JOIN pg_class t ON t.oid = d.adrelid
+		  WHERE a.attgenerated <> '' AND NOT a.attislocal AND NOT t.relispartition AND current_setting('server_version_num')::int >= 170000`,
+		`SELECT format('ALTER TABLE ONLY %s ALTER %I SET EXPRESSION AS (%s)', relation::regclass, name, value)
+		   FROM want JOIN pg_attribute ON attrelid = relation AND attname = name JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
+		  WHERE pg_get_expr(adbin, adrelid) <> value`},
 	{"compression", inheritedColumns("attcompression"), setColumn("attcompression", `"char"`)},
 	{"storage", inheritedColumns("attstorage"), // the command also creates a TOAST table
 		`SELECT format('ALTER TABLE ONLY %s ALTER %I SET STORAGE %s', relation::regclass, name,
