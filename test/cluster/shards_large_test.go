@@ -17,8 +17,8 @@ func TestLargeTransactionOfAnotherShard(t *testing.T) {
 	const rows = 50_000
 	c, _ := startWithShard(t)
 	c.Exec("r1", "CREATE TABLE small (id int PRIMARY KEY)")
-	watcher := c.Connect("r1") // its slot reads what capture reads
-	must(t, watcher, "SELECT pg_create_logical_replication_slot('quorate_watcher', 'pgoutput', true)")
+	watcher := c.Connect("r1") // its slot reads what capture reads, and has a name of the sidecar's, so it is no subscriber
+	must(t, watcher, "SELECT pg_create_logical_replication_slot('quorate_export_0000000000000001', 'pgoutput', true)")
 	c.Exec("r2", fmt.Sprintf("INSERT INTO eu.orders SELECT generate_series(100, %d)", rows))
 	small := 0
 	c.Eventually(time.Minute, "r1 to replay them", func(ctx context.Context) error {
@@ -28,11 +28,11 @@ func TestLargeTransactionOfAnotherShard(t *testing.T) {
 	})
 	must(t, watcher, "INSERT INTO small VALUES (0)")
 	var sent int
-	if err := watcher.QueryRow(t.Context(), `SELECT count(*) FROM pg_logical_slot_get_binary_changes('quorate_watcher', NULL, NULL,
+	if err := watcher.QueryRow(t.Context(), `SELECT count(*) FROM pg_logical_slot_get_binary_changes('quorate_export_0000000000000001', NULL, NULL,
 		'proto_version', '1', 'publication_names', 'quorate') WHERE chr(get_byte(data, 0)) = 'I'`).Scan(&sent); err != nil || sent <= small || sent >= rows/2 {
 		t.Errorf("r1 sends %d inserts, and has made %d itself: %v", sent, small+1, err)
 	}
-	must(t, watcher, "SELECT pg_drop_replication_slot('quorate_watcher')")
+	must(t, watcher, "SELECT pg_drop_replication_slot('quorate_export_0000000000000001')")
 	c.AwaitEqual()
 
 	must(t, c.Connect("r1"), "SET synchronous_commit = local", "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_create('elsewhere')",
