@@ -109,7 +109,8 @@ func TestMessagesOfApplications(t *testing.T) {
 	step("BEGIN; SAVEPOINT s;"+emit("'undone'")+"ROLLBACK TO s;"+emit("'kept'")+"COMMIT", ": outbox=kept")
 	step("SELECT pg_logical_emit_message(false, 'outbox', 'outside')", "")
 	step(`SELECT pg_logical_emit_message(true, p, '{"decided": true, "schema": "", "op": "unlink", "oid": 1}')
-		FROM unnest('{outbox,quorate.ddl,quorate.ddl.large_object,quorate.ddl.level,quorate.other}'::text[]) p`, `: outbox={"decide`)
+		FROM unnest('{outbox,quorate.ddl,quorate.ddl.large_object,quorate.ddl.level}'::text[]) p`, `: outbox={"decide`)
+	refused("SELECT pg_logical_emit_message(true, 'quorate.other', '')", "42939")
 
 	must(catalog.CloseFence(ctx, own, "main", 2, 1, waitMax))
 	step(emit("'beat'"), "")
