@@ -151,9 +151,12 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.least_bytes(relation oid) RETURNS numeric
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT least(size, greatest(
-               (SELECT sum(s.stawidth * (1 - s.stanullfrac)) FROM pg_statistic s WHERE s.starelid = c.oid AND NOT s.stainherit) * greatest(c.reltuples - pg_stat_get_dead_tuples(c.oid) - deleted, live),
-               size * live::float8 / greatest(1, pg_stat_get_tuples_inserted(c.oid) + pg_stat_get_tuples_updated(c.oid), live) - 28 * live))::numeric / 2
-      FROM pg_class c, pg_table_size(c.oid) size, pg_stat_get_xact_tuples_deleted(c.oid) deleted, greatest(0, pg_stat_get_live_tuples(c.oid) - deleted) live
+               (SELECT sum(s.stawidth * (1 - s.stanullfrac)) FROM pg_statistic s WHERE s.starelid = c.oid AND NOT s.stainherit) * live,
+               size * live / greatest(1, written, live) - 28 * live))::numeric / 2
+      FROM pg_class c, pg_table_size(c.oid) size, -- The counters get a session's own rows up to some seconds late.
+           greatest(0, greatest(pg_stat_get_live_tuples(c.oid), c.reltuples::float8 - pg_stat_get_dead_tuples(c.oid)) - pg_stat_get_xact_tuples_deleted(c.oid)) live,
+           LATERAL (SELECT pg_stat_get_tuples_inserted(c.oid) + pg_stat_get_tuples_updated(c.oid)
+                           + pg_stat_get_xact_tuples_inserted(c.oid) + pg_stat_get_xact_tuples_updated(c.oid)) w (written)
      WHERE c.oid = relation AND c.relkind = 'r' LIMIT 1
 $$;
 
