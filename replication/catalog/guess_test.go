@@ -58,7 +58,7 @@ func TestGuesses(t *testing.T) {
 			{"ALTER TABLE large ADD note text", ""},
 			{"ALTER TABLE small ADD drawn serial", ""},
 			{"ALTER TABLE small ADD other int, ALTER drawn TYPE float USING random()", ""},
-			{"ALTER TABLE small ALTER id TYPE bigint USING slow(id)", ""},
+			{"ALTER TABLE small ALTER id TYPE int USING slow(id)", ""},
 			{"DO $$ BEGIN CREATE INDEX ON small (slow(id)); END $$", ""},
 		} {
 			var guessed string
