@@ -10,7 +10,7 @@ import (
 
 // The log has all values of an updated row, and not which of them the client has set. Mostly it does no harm to assign
 // them all. But the server computes a generated column again as soon as a statement names one of its inputs. For
-// SET views = views + 1 beside a tsvector, that would parse the text, store the vector anew and index all its words, and
+// SET views = views + 1 beside a tsvector, that would parse the text, store the vector again and index all its words, and
 // might give it a value that the leader does not have. So inputs are assigned only in rows where they differ.
 
 // assigning is how an update writes some columns of its plan.
