@@ -142,6 +142,14 @@ if [ "${1:-}" = pgbackrest ] && ! command -v pgbackrest >/dev/null; then
 	"${as_root[@]}" apt-get install -y -q --no-install-recommends pgbackrest
 fi
 
+if [ "${1:-}" = iproute2 ] && ! command -v ip >/dev/null; then
+	command -v apt-get >/dev/null || complain "the tests of networks need ip, of iproute2, on the PATH"
+	become_root iproute2 iproute2
+	echo "setup: installing iproute2"
+	"${as_root[@]}" apt-get update -q
+	"${as_root[@]}" apt-get install -y -q --no-install-recommends iproute2
+fi
+
 if [ "${1:-}" = valgrind ] && ! command -v valgrind >/dev/null; then
 	command -v apt-get >/dev/null || complain "make cost needs valgrind on the PATH"
 	become_root valgrind valgrind

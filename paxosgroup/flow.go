@@ -23,16 +23,23 @@ import (
 //     behind what is overdue, as answers have been taking of late; and a rate that
 //     turns out to be much lower takes the place of all that was measured before.
 //
+// Large entries need more room. One of them takes longer to send than a round trip on a narrow link, and is
+// answered only when all of it has arrived. With a window of two round trips they would go one at a time, the link
+// would rest between them, and the kernel would take that for the link's rate. So the window holds
+// flowLargeEntries of them, and their answers are not overdue. Beats pass them: see package peer.
+//
 // Between two sidecars messages keep their order, so an answer to one that was
 // sent later proves an earlier one lost. Nothing is sent again without such a
 // proof: where no answer comes, an Accept without entries asks for it.
 type flow struct {
 	next    Slot // the lowest one never sent in this leadership, or lower
 	flights []sentAccept
-	again   []span // proved lost, to be sent again
-	slots   int    // of flights
-	bytes   int    // of flights
-	held    held   // of what is from next on
+	again   []span  // proved lost, to be sent again
+	slots   int     // of flights
+	bytes   int     // of flights
+	large   int     // the size of the largest entry of late, while one of flowLargeBytes is in flight; else 0
+	largeAt Instant // the stamp of the last such entry
+	held    held    // of what is from next on
 
 	stamp    Instant // of the last Accept sent; no two have the same
 	answered Instant // the newest stamp that an answer told of
@@ -71,6 +78,8 @@ const (
 	flowFloorBytes      = 16 << 10
 	flowFloorSlots      = 64
 	flowFirstBytes      = 1 << 20 // before anything was measured
+	flowLargeBytes      = 64 << 10
+	flowLargeEntries    = 3
 	flowRatePeriod      = 500 * time.Millisecond
 	flowRoundTripPeriod = 10 * time.Second
 	flowEntryBytes      = 64 // on the wire, beside the payload
@@ -148,7 +157,7 @@ func (f *flow) waits(now Instant) time.Duration {
 // kept.
 func (f *flow) begin(next Slot) {
 	f.next, f.flights, f.again, f.slots, f.bytes = next, nil, nil, 0, 0
-	f.probes, f.behind, f.held = 0, false, held{}
+	f.probes, f.behind, f.held, f.large = 0, false, held{}, 0
 }
 
 // late is by when an answer shows that something was queued on the way.
@@ -163,7 +172,7 @@ func (f *flow) window(cfg *Config) (slots, bytes int) {
 	}
 	seconds := f.late().Seconds()
 	slots = min(max(slots, int(f.slotRate.get()*seconds)), cfg.FollowerSlotsMax)
-	bytes = min(max(bytes, int(f.rate.get()*seconds)), cfg.FollowerBytesMax)
+	bytes = min(max(bytes, int(f.rate.get()*seconds)+flowLargeEntries*f.large), cfg.FollowerBytesMax)
 	return slots, bytes
 }
 
@@ -177,6 +186,9 @@ func (r *Replica) room(p *peer) (slots, bytes int) {
 	slots, bytes = f.window(&r.cfg)
 	if len(f.flights) == 0 {
 		return slots, bytes
+	}
+	if f.large > 0 {
+		return slots - f.slots, bytes - f.bytes
 	}
 	if f.waits(r.now) > f.response.overdue() {
 		return 0, 0
@@ -228,7 +240,7 @@ func (f *flow) answer(now Instant, stamp Instant) []sentAccept {
 		f.measure(now, last)
 	}
 	done := f.flights[:n:n]
-	f.flights = f.flights[n:]
+	f.forget(n)
 	return done
 }
 
@@ -435,8 +447,25 @@ func (r *Replica) sendAccept(p *peer, chunk []SlotEntry, size int) {
 	stamp := f.sent(r.now, span{first, last}, len(chunk), size, r.probeTimeout(p))
 	invariant(alone || f.slots <= slots && f.bytes <= bytes, "%d slots and %d bytes on the way to replica %d, whose window is %d and %d",
 		f.slots, f.bytes, p.id, slots, bytes)
-	p.chosenSent = max(p.chosenSent, r.chosen)
-	r.send(Message{Kind: MsgAccept, To: p.id, Ballot: r.ballot, Chosen: r.chosen, SentAt: stamp, Entries: chunk})
+	if size >= flowLargeBytes {
+		for i := range chunk {
+			if w := entrySize(&chunk[i].Entry); w >= flowLargeBytes {
+				f.large, f.largeAt = max(f.large, w), stamp
+			}
+		}
+	}
+	chosen := r.chosenFor(p)
+	p.chosenSent = max(p.chosenSent, chosen)
+	r.send(Message{Kind: MsgAccept, To: p.id, Ballot: r.ballot, Chosen: chosen, SentAt: stamp, Entries: chunk})
+}
+
+// chosenFor returns up to where p is told that slots are chosen. While large entries keep its link busy, that leaves out
+// what it will still be sent. It would fetch these entries, and they would cross the link twice.
+func (r *Replica) chosenFor(p *peer) Slot {
+	if t := r.lead.tail.entries; p.flow.large > 0 && len(t) > 0 && t[0].Slot <= p.flow.next {
+		return min(r.chosen, p.flow.next-1)
+	}
+	return r.chosen
 }
 
 // noteAnswer derives from an Accepted message which Accepts have arrived, and which
@@ -480,7 +509,14 @@ func (r *Replica) noteCaughtUp(p *peer) {
 		f.slots -= f.flights[n].slots
 		f.bytes -= f.flights[n].bytes
 	}
-	f.flights = f.flights[n:]
+	f.forget(n)
+}
+
+// forget drops the first n flights.
+func (f *flow) forget(n int) {
+	if f.flights = f.flights[n:]; len(f.flights) == 0 || f.flights[0].stamp > f.largeAt {
+		f.large = 0
+	}
 }
 
 // acked reports whether p is known to have accepted what is proposed in a slot.
@@ -519,7 +555,7 @@ func (r *Replica) tickFlow(p *peer) {
 	f.stamp = max(r.now, f.stamp+1)
 	f.probeAt = r.now.Add(timeout << min(f.probes, flowProbesMax))
 	f.probes++
-	r.send(Message{Kind: MsgAccept, To: p.id, Ballot: r.ballot, Chosen: r.chosen, SentAt: f.stamp})
+	r.send(Message{Kind: MsgAccept, To: p.id, Ballot: r.ballot, Chosen: r.chosenFor(p), SentAt: f.stamp})
 }
 
 // status fills in what Status shows of a flow.

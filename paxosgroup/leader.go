@@ -316,8 +316,8 @@ func (r *Replica) sendChosen() {
 		// What was chosen since has its own time to be carried by an Accept. One
 		// that cannot keep up hears it with the next heartbeat.
 		if slots, _ := r.room(p); p.chosenSent < l.noticed && slots > 0 && !r.holds(p) {
-			p.chosenSent = r.chosen
-			r.send(Message{Kind: MsgHeartbeat, To: p.id, Ballot: r.ballot, Chosen: r.chosen})
+			p.chosenSent = r.chosenFor(p)
+			r.send(Message{Kind: MsgHeartbeat, To: p.id, Ballot: r.ballot, Chosen: p.chosenSent})
 		}
 	}
 	if l.noticed < r.chosen {
@@ -335,12 +335,13 @@ func (r *Replica) heartbeat() {
 
 func (r *Replica) sendHeartbeat(p *peer) {
 	p.toldAt, r.lead.heartbeatAt = r.now, r.now
-	chosen := r.chosen
+	chosen := r.chosenFor(p)
 	if r.holds(p) { // otherwise it would ask for what is about to be sent
 		chosen = min(chosen, p.flow.next-1)
 	}
 	p.chosenSent = max(p.chosenSent, chosen)
 	m := Message{Kind: MsgHeartbeat, To: p.id, Ballot: r.ballot, Chosen: chosen, SentAt: r.now, Lease: r.cfg.LeaseDuration}
+	m.Overdue, m.Lacks = r.arrearsOf(p)
 	r.share(p, &m)
 	r.send(m)
 }

@@ -21,6 +21,9 @@ type fetchState struct {
 	doubts   int  // rounds that ended like that, or with silent peers
 	image    bool // only an image helps, according to the last round
 	bytesMax int  // for the next answer
+
+	firstAskedAt Instant       // for missing
+	slowness     time.Duration // what the last large answer took
 }
 
 const (
@@ -41,6 +44,9 @@ const (
 	fetchBytesMin   = 16 << 10
 	fetchBytesFirst = 256 << 10
 	fetchTime       = 200 * time.Millisecond
+	// An answer has at least one entry, which may take many seconds on a narrow link. A further request would only put
+	// another copy on that link. So an answer may take twice as long as the last large one, up to this much.
+	fetchSlownessMax = 10 * time.Second
 )
 
 // pace adapts the requested size to the time that an answer of size bytes took.
@@ -64,6 +70,7 @@ func (r *Replica) choose(s Slot, e Entry) {
 		r.drop(s)
 	}
 	r.chosen = s
+	r.choices.add(s, r.now)
 	v := r.judge.Judge(e)
 	if v == Void {
 		r.void++
@@ -121,9 +128,10 @@ func (r *Replica) tickFetch() {
 	f := &r.fetch
 	if f.missing != r.chosen+1 {
 		f.missing, f.tried, f.below, f.doubtful, f.rounds, f.doubts, f.image = r.chosen+1, f.tried[:0], false, false, 0, 0, false
+		f.firstAskedAt = 0
 	}
 	if r.chosen >= f.known {
-		f.until = 0
+		f.until, f.slowness = 0, 0
 		return
 	}
 	if f.until != 0 {
@@ -144,7 +152,10 @@ func (r *Replica) tickFetch() {
 		return
 	}
 	f.bytesMax = max(f.bytesMax, fetchBytesMin)
-	f.asked, f.askedAt, f.until = to, r.now, r.now.Add(2*r.electionTimeout()+fetchTime)
+	f.asked, f.askedAt, f.until = to, r.now, r.now.Add(2*r.electionTimeout()+fetchTime+2*f.slowness)
+	if f.firstAskedAt == 0 {
+		f.firstAskedAt = r.now
+	}
 	r.send(Message{Kind: MsgFetch, To: to, Slot: f.missing, Chosen: r.chosen, BytesMax: uint64(f.bytesMax)})
 }
 
@@ -257,11 +268,14 @@ func (r *Replica) onLearn(m Message) {
 		r.choose(e.Slot, e.Entry)
 	}
 	if r.chosen > before {
+		size := 0
+		for i := range m.Entries {
+			size += len(m.Entries[i].Entry.Payload)
+		}
+		if size >= flowLargeBytes && r.fetch.firstAskedAt != 0 {
+			r.fetch.slowness = min(r.now.Sub(r.fetch.firstAskedAt), fetchSlownessMax)
+		}
 		if r.fetch.until != 0 && r.fetch.asked == m.From {
-			size := 0
-			for i := range m.Entries {
-				size += len(m.Entries[i].Entry.Payload)
-			}
 			r.fetch.pace(r.now.Sub(r.fetch.askedAt), size)
 		}
 		r.fetch.until, r.fetch.served, r.fetch.tried = 0, m.From, r.fetch.tried[:0]

@@ -60,6 +60,7 @@ func (r *Replica) onHeartbeat(m Message) {
 	if m.SentAt == 0 {
 		return
 	}
+	r.noteArrears(m)
 	out := Message{
 		Kind: MsgHeartbeatAck, To: m.From, Ballot: m.Ballot, Chosen: r.chosen, Applied: r.applied,
 		SentAt: m.SentAt, Granted: mayGrant(m, r.cfg.LeaseDuration, r.leaseAtStart), Lease: r.cfg.LeaseDuration,

@@ -71,6 +71,8 @@ type Replica struct {
 	commit   Slot // the leader of commitAt has everything up to here as chosen
 	commitAt Ballot
 	fetch    fetchState
+	choices  choices
+	arrears  Arrears
 
 	// Lease as a grantor.
 	grantedTo    Ballot

@@ -277,6 +277,11 @@ type Message struct {
 	// Lease is the sender's lease duration, in a heartbeat, a beat and their acks: an ack grants
 	// that much. Earlier versions leave it 0.
 	Lease time.Duration
+
+	// A heartbeat to a follower that is behind names a slot that it should have by now, and the age of
+	// the oldest one that it lacks. See Arrears.
+	Overdue Slot
+	Lacks   time.Duration
 }
 
 // Ready is what the caller owes the core, to be paid in field order.
@@ -337,7 +342,8 @@ type Status struct {
 	Contacts   []Member     // whom to be connected with: members, those just removed, those about to be added
 	Peers      []PeerStatus // leader only
 	Void       uint64       // void entries delivered since start
-	Ended      Ending       // the last leadership that ended
+	Arrears    Arrears
+	Ended      Ending // the last leadership that ended
 
 	// Of the terms that this replica opened since start: how many, and from the
 	// beginning of the candidacy to the opening chosen, of the last and of all.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net"
 
 	"golang.org/x/sync/errgroup"
 
@@ -12,6 +13,7 @@ import (
 	"quorate/paxosgroup/runner"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/link"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/shard/durablelog"
@@ -75,7 +77,10 @@ func (c *consensus) open(p *process, first paxosgroup.Membership, shards *shard.
 	c.doubt, c.met, c.superseded = peer.NewDoubt(r.id.ReplicaID), make(chan struct{}, 1), make(chan string, 1)
 	c.transport, err = peer.New(peer.Config{
 		ClusterID: fmt.Sprintf("%016x", r.id.ClusterID), Self: r.id.ReplicaID, Logger: log,
-		Deliver:     func(from paxosgroup.ReplicaID, batch []peer.GroupMessage) { c.runner.Deliver(from, batch) },
+		Deliver: func(from paxosgroup.ReplicaID, batch []peer.GroupMessage) { c.runner.Deliver(from, batch) },
+		Dial: func(ctx context.Context, address string, bulk bool) (net.Conn, error) {
+			return p.access.Dialer().Dial(ctx, address, link.Use{Silence: peer.DeadAfter, Entries: !bulk})
+		},
 		Credentials: p.access.Peers(), Vouch: p.access.Replica,
 		Life: r.life, Meet: r.lives.Meet, LeaseDuration: r.timings.LeaseDuration,
 		Flushed: r.flushed, Heard: r.lives.Heard, HeardOf: r.lives.HeardOf,

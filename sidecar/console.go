@@ -18,7 +18,7 @@ func newConsole(back *backend, d *diagnoser.Diagnoser, acts func(limit int) []hi
 	cfg := console.Config{
 		Region: back.cfg.Region, Regions: func() []string { return back.cfg.Names(nil) }, Feed: back.cfg.Feed.Enabled,
 		Status: back.Status, Shards: shards.List, Backups: backups.Status, Slots: slots.List, History: acts,
-		Events: back.events, Capacity: back.capacity, Examine: d.Examine, Trace: d.Trace, Conn: back.regions.Conn,
+		Events: back.events, Capacity: back.capacity, Examine: d.Examine, Trace: d.Trace, Conn: back.regions.Conn, Link: back.regions.Clients().Link,
 		Commits: func() map[string]*recent.Commits {
 			commits := map[string]*recent.Commits{}
 			if p, err := back.serving(); err == nil {

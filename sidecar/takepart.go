@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"quorate/paxosgroup"
+	"quorate/sidecar/checks/links"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/host/cputuning"
@@ -93,6 +94,7 @@ func (p *process) serve(ctx context.Context, id cluster.Identity, engine *consen
 	if err != nil {
 		return err
 	}
+	defer images.Close()
 	parts.images = images
 	if err := p.addArchiver(parts, images); err != nil {
 		return err
@@ -126,6 +128,7 @@ func (p *process) serve(ctx context.Context, id cluster.Identity, engine *consen
 			engine.transport.Register(server)
 			newConsole(p.back, p.diagnose, p.history.Newest).Register(server)
 			images.Register(server)
+			links.Register(server, p.peers)
 			p.history.Register(server)
 			p.recovery.Register(server)
 			parts.register(server)
@@ -139,6 +142,9 @@ func (p *process) serve(ctx context.Context, id cluster.Identity, engine *consen
 		})
 	})
 	g.Go(func() error { return engine.run(ctx, p.access, p.directory, log) })
+	watch := links.Watch{Region: cfg, Dialer: p.access.Dialer()}
+	p.registry.MustRegister(watch)
+	g.Go(func() error { return watch.Run(ctx, parts.region.Health()) })
 	g.Go(func() error { return p.diagnose.WatchRates(ctx) })
 	g.Go(func() error { return p.profiles.Run(ctx, parts.region.Connected) })
 	g.Go(func() error { return p.proveSchema(ctx, parts) })

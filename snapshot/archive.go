@@ -11,6 +11,9 @@ import (
 	"regexp"
 
 	"quorate/snapshot/snapshotpb"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 // archive is the schema as written by pg_dump, with lists of what to restore from it.
@@ -47,7 +50,7 @@ func (l *loader) copySchema(ctx context.Context, w io.Writer) error {
 	return err
 }
 
-func (l *loader) fetchArchive(ctx context.Context, a *archive) error {
+func (l *loader) saveArchive(ctx context.Context, a *archive) error {
 	f, err := os.Create(a.file())
 	if err != nil {
 		return err
@@ -55,6 +58,14 @@ func (l *loader) fetchArchive(ctx context.Context, a *archive) error {
 	err = l.writeSchema(ctx, f)
 	if err2 := f.Close(); err == nil {
 		err = err2
+	}
+	return err
+}
+
+func (l *loader) fetchArchive(ctx context.Context, a *archive) error {
+	err := l.saveArchive(ctx, a)
+	for attempt := 1; attempt < attemptsMax && status.Code(err) == codes.DataLoss; attempt++ {
+		err = l.saveArchive(ctx, a) // an archive begins with its time, so it cannot be continued after a break
 	}
 	if err != nil {
 		return err

@@ -6,8 +6,12 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"sync"
 
 	"github.com/klauspost/compress/s2"
+	"github.com/klauspost/compress/zstd"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"quorate/snapshot/snapshotpb"
 )
@@ -27,6 +31,30 @@ func checksum(part uint32, index uint64, raw []byte) uint32 {
 	return crc32.Update(crc32.Checksum(place[:], castagnoli), castagnoli, raw)
 }
 
+// prefix stands for the first chunks of a part.
+type prefix struct{ chunks, digest uint64 }
+
+func (p *prefix) add(checksum uint32) {
+	const fnvPrime = 1099511628211
+	p.chunks, p.digest = p.chunks+1, (p.digest^uint64(checksum))*fnvPrime
+}
+
+// errReadAnew refuses to continue a part with bytes that do not belong to its beginning.
+var errReadAnew = status.Error(codes.DataLoss, "a part of the image came out differently when it was read again after a break")
+
+// s2 finds only repetitions, so it leaves base64 and hexadecimal text as they are. zstd is slower, and gets these chunks.
+var (
+	zstdEncoder = sync.OnceValue(func() *zstd.Encoder {
+		e, _ := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithAllLitEntropyCompression(true), zstd.WithEncoderCRC(false),
+			zstd.WithWindowSize(ChunkBytes), zstd.WithEncoderConcurrency(2)) // only an invalid option fails
+		return e
+	})
+	zstdDecoder = sync.OnceValue(func() *zstd.Decoder {
+		d, _ := zstd.NewReader(nil, zstd.WithDecoderMaxMemory(2*ChunkBytes), zstd.WithDecoderConcurrency(2))
+		return d
+	})
+)
+
 // chunkWriter splits what is written to it into chunks.
 type chunkWriter struct {
 	part  uint32
@@ -34,6 +62,10 @@ type chunkWriter struct {
 	raw   []byte
 	index uint64
 	total uint64
+
+	zstd          bool   // the receiver reads it
+	skip, skipped prefix // what the receiver has
+	differs       bool   // from what was written
 }
 
 func (w *chunkWriter) Write(p []byte) (int, error) {
@@ -59,14 +91,23 @@ func (w *chunkWriter) flush() error {
 		return nil
 	}
 	c := &snapshotpb.Chunk{Index: w.index, RawBytes: uint32(len(w.raw)), Checksum: checksum(w.part, w.index, w.raw), Codec: snapshotpb.Codec_S2}
-	// Use a new buffer each time, because gRPC may still hold the last one.
-	c.Data = s2.Encode(nil, w.raw)
-	if len(c.Data) >= len(w.raw) {
-		c.Codec, c.Data = snapshotpb.Codec_NONE, append([]byte(nil), w.raw...)
+	raw := w.raw
+	w.index, w.total, w.raw = w.index+1, w.total+uint64(len(raw)), raw[:0]
+	if w.skipped.chunks < w.skip.chunks {
+		if w.skipped.add(c.Checksum); w.skipped.chunks == w.skip.chunks && w.skipped != w.skip {
+			w.differs = true
+			return errReadAnew
+		}
+		return nil
 	}
-	w.index++
-	w.total += uint64(len(w.raw))
-	w.raw = w.raw[:0]
+	// Use a new buffer each time, because gRPC may still hold the last one.
+	c.Data = s2.Encode(nil, raw)
+	if w.zstd && len(c.Data) > len(raw)*3/4 {
+		c.Codec, c.Data = snapshotpb.Codec_ZSTD, zstdEncoder().EncodeAll(raw, c.Data[:0])
+	}
+	if len(c.Data) >= len(raw) {
+		c.Codec, c.Data = snapshotpb.Codec_NONE, append(c.Data[:0], raw...)
+	}
 	return w.send(c)
 }
 
@@ -74,6 +115,9 @@ func (w *chunkWriter) flush() error {
 func (w *chunkWriter) close(rows uint64) error {
 	if err := w.flush(); err != nil {
 		return err
+	}
+	if w.skipped != w.skip {
+		return errReadAnew
 	}
 	return w.send(&snapshotpb.Chunk{Index: w.index, Last: true, Rows: rows, TotalBytes: w.total, Checksum: checksum(w.part, w.index, nil)})
 }
@@ -131,6 +175,13 @@ func (r *chunkReader) next() error {
 		}
 		if raw, err = s2.Decode(r.buf[:c.RawBytes], c.Data); err != nil {
 			return fmt.Errorf("%w: part %d, chunk %d: %v", ErrCorrupt, r.part, c.Index, err)
+		}
+	case snapshotpb.Codec_ZSTD:
+		if r.buf == nil {
+			r.buf = make([]byte, ChunkBytes)
+		}
+		if raw, err = zstdDecoder().DecodeAll(c.Data, r.buf[:0]); err != nil || len(raw) != int(c.RawBytes) {
+			return fmt.Errorf("%w: part %d, chunk %d: %d bytes of %d: %v", ErrCorrupt, r.part, c.Index, len(raw), c.RawBytes, err)
 		}
 	default:
 		return fmt.Errorf("%w: part %d, chunk %d: unknown codec %v", ErrCorrupt, r.part, c.Index, c.Codec)

@@ -17,6 +17,8 @@
 //     length and number of rows, which the loading COPY must confirm.
 //   - Confirmed: Load returns only after the source has said, with all parts
 //     delivered, that the image holds good. See Exported.Verify.
+//   - Resumed: a load with a Receiver goes on after a break of the network, from the first chunk that it lacks.
+//     The source proves that the chunks before it are those that it sent. See linger.go.
 //   - Durable: the sessions that load do not wait for the disk, but Load flushes
 //     what they wrote before it returns.
 //   - Bounded: chunks are of ChunkBytes, and gRPC's flow control holds the

@@ -64,6 +64,10 @@ type LoadConfig struct {
 	// Resume, if set, makes the load keep a journal under this key, so that it goes on after a
 	// crash: see Interrupted. It needs Prepare, and a source whose parts never change.
 	Resume string
+	// Receiver, if set, is this region's name, and makes the load go on after a break of the network of up to BreakMax.
+	Receiver string
+	// Replaceable, if set, is asked during such a break whether another source answers.
+	Replaceable func(context.Context) bool
 	// Omit, if set, is called when the schema exists. It returns the quoted names of tables
 	// whose rows are not wanted.
 	Omit func(context.Context, *pgx.Conn) (map[string]bool, error)
@@ -157,7 +161,7 @@ func load(ctx context.Context, cfg LoadConfig) (Manifest, error) {
 	client := snapshotpb.NewSnapshotClient(cfg.Client)
 	imageCtx, release := context.WithCancel(ctx)
 	defer release()
-	stream, err := client.Open(imageCtx, &snapshotpb.OpenRequest{ClusterId: cfg.ClusterID, Protocol: protocol, Level: cfg.level}, grpc.MaxCallRecvMsgSize(manifestBytesMax))
+	stream, err := client.Open(imageCtx, &snapshotpb.OpenRequest{ClusterId: cfg.ClusterID, Protocol: protocol, Level: cfg.level, Receiver: cfg.Receiver}, grpc.MaxCallRecvMsgSize(manifestBytesMax))
 	if err != nil {
 		return Manifest{}, fmt.Errorf("open a snapshot: %w", err)
 	}
@@ -168,24 +172,33 @@ func load(ctx context.Context, cfg LoadConfig) (Manifest, error) {
 	if m.ClusterId != cfg.ClusterID || m.Protocol != protocol {
 		return Manifest{}, fmt.Errorf("open a snapshot: the image is of cluster %q in protocol version %d, expected cluster %q in version %d", m.ClusterId, m.Protocol, cfg.ClusterID, protocol)
 	}
-	// The image lives as long as this stream. If it ends before everything has arrived,
+	// The image lives as long as it is held. If it ends before everything has arrived,
 	// the load fails.
 	var completed atomic.Bool
-	l := newLoader(&cfg, client, m, &tally{})
-	l.release = func() {
-		completed.Store(true)
-		release()
+	hold := func() error {
+		_, err := stream.Recv()
+		return err
 	}
+	tellSource := func() {}
+	if m.Resumable {
+		r := &resuming{SnapshotClient: client, cfg: &cfg, image: m.Image, began: time.Now()}
+		client, hold, tellSource = r, func() error { return r.hold(imageCtx, stream) }, func() { r.release(ctx) }
+	}
+	l := newLoader(&cfg, client, m, &tally{})
+	l.release = sync.OnceFunc(func() {
+		completed.Store(true)
+		tellSource()
+		release()
+	})
 	released := make(chan struct{})
 	go func() {
 		defer close(released)
-		_, err := stream.Recv()
-		if !completed.Load() {
+		if err := hold(); !completed.Load() {
 			cancel(fmt.Errorf("the source aborted the image: %w", err))
 		}
 	}()
 	defer func() {
-		release()
+		l.release()
 		<-released
 	}()
 	if err := l.run(ctx); err != nil {
@@ -645,6 +658,9 @@ func (f *fetched) abandon() (told uint64, err error) {
 }
 
 func (l *loader) fetch(ctx context.Context, part uint32) (*fetched, error) {
+	if r, ok := l.client.(*resuming); ok {
+		return &fetched{chunkReader: chunkReader{part: part, recv: r.chunks(ctx, l.m.Image, part)}}, nil
+	}
 	stream, err := l.client.Fetch(ctx, &snapshotpb.FetchRequest{Image: l.m.Image, Part: part})
 	if err != nil {
 		return nil, fmt.Errorf("fetch part %d: %w", part, err)

@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"google.golang.org/grpc"
@@ -40,6 +42,7 @@ type ServerConfig struct {
 	HoldSchemaChanges func() (release func())
 
 	partPages int64
+	breakMax  time.Duration // tests shorten it
 }
 
 // Server sends images. It is a gRPC service on the port for other sidecars.
@@ -65,6 +68,7 @@ type image struct {
 	ctx      context.Context // ends with the image
 	fetches  sync.WaitGroup
 
+	life      *lifetime   // of the first database's image
 	further   []*image    // of the first database's image
 	database  string      // the name of a further database
 	completed atomic.Bool // of a further database
@@ -94,6 +98,7 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	if cfg.PartBytes == 0 {
 		cfg.PartBytes = 64 << 20
 	}
+	cfg.breakMax = cmp.Or(cfg.breakMax, BreakMax)
 	const blockBytes = 8192
 	cfg.partPages = max(1, cfg.PartBytes/blockBytes)
 	if cfg.HoldSchemaChanges == nil {
@@ -105,7 +110,8 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("snapshot server: %w", err)
 	}
-	return &Server{cfg: cfg, images: make(map[uint64]*image)}, nil
+	// A receiver that returns after this process has restarted must not find another image under its number.
+	return &Server{cfg: cfg, images: make(map[uint64]*image), last: rand.Uint64N(1<<40) * 1000}, nil
 }
 
 // Register adds the service to a gRPC server.
@@ -137,11 +143,12 @@ func (s *Server) Open(req *snapshotpb.OpenRequest, stream grpc.ServerStreamingSe
 	return s.serveImage(forRegion(stream.Context()), req, stream)
 }
 
-// serveImage opens an image, and keeps it until it is complete or ctx ends.
-func (s *Server) serveImage(ctx context.Context, req *snapshotpb.OpenRequest, stream grpc.ServerStreamingServer[snapshotpb.Manifest]) error {
+// serveImage opens an image, and keeps it until the receiver ends the call, or releases it.
+func (s *Server) serveImage(call context.Context, req *snapshotpb.OpenRequest, stream grpc.ServerStreamingServer[snapshotpb.Manifest]) error {
 	if err := s.admit(req); err != nil {
 		return err
 	}
+	s.makeRoom(call, req.Receiver)
 	// Limiting the number of images limits the connections and the age of snapshots.
 	s.mu.Lock()
 	if s.open >= s.cfg.ImagesMax {
@@ -152,18 +159,22 @@ func (s *Server) serveImage(ctx context.Context, req *snapshotpb.OpenRequest, st
 	id := s.last
 	s.open++
 	s.mu.Unlock()
+	ctx, end := context.WithCancelCause(context.WithoutCancel(call))
+	life := &lifetime{receiver: req.Receiver, end: end, returned: make(chan context.Context), closed: make(chan struct{})}
 	defer func() {
 		s.mu.Lock()
 		s.open--
 		s.mu.Unlock()
+		close(life.closed)
 	}()
-
-	ctx, cancel := context.WithCancel(ctx)
+	cancel := func() { end(errGivenUp) }
 	defer cancel()
-	protected := s.protectNext.Load()
+	outlastCall := context.AfterFunc(call, cancel)
+	protected, release := s.protectNext.Load(), func() {}
 	if protected {
-		defer s.cfg.HoldSchemaChanges()()
+		release = s.cfg.HoldSchemaChanges()
 	}
+	defer func() { release() }()
 	exported, err := s.cfg.Source.Open(ctx)
 	if err != nil {
 		return statusOf(fmt.Errorf("open an image: %w", err))
@@ -176,6 +187,7 @@ func (s *Server) serveImage(ctx context.Context, req *snapshotpb.OpenRequest, st
 		}
 	}
 	img := s.newImage(ctx, id, imageLevel, exported, protected)
+	img.life, img.manifest.Resumable = life, life.receiver != ""
 	defer func() {
 		cancel()
 		for _, one := range img.all() {
@@ -200,12 +212,10 @@ func (s *Server) serveImage(ctx context.Context, req *snapshotpb.OpenRequest, st
 	if err := stream.Send(img.manifest); err != nil {
 		return err
 	}
-	select {
-	case <-ctx.Done():
-		return nil
-	case <-exported.Outgrown:
-		return status.Errorf(codes.Aborted, "image %d is void: the log that follows it would have filled the source's disk", id)
-	}
+	outlastCall()
+	err = s.keep(call, img, &release)
+	end(err) // Hold passes it on
+	return err
 }
 
 func (s *Server) newImage(ctx context.Context, id uint64, level uint32, exported *Exported, protected bool) *image {
@@ -287,12 +297,14 @@ func (s *Server) Fetch(req *snapshotpb.FetchRequest, stream grpc.ServerStreaming
 	defer cancel()
 	defer context.AfterFunc(img.ctx, cancel)()
 	var refused error // by the receiver, which is no fault of the image
-	w := &chunkWriter{part: req.Part, send: func(c *snapshotpb.Chunk) error {
+	w := &chunkWriter{part: req.Part, zstd: req.Zstd, skip: prefix{req.HasChunks, req.HasDigest}, send: func(c *snapshotpb.Chunk) error {
 		refused = stream.Send(c)
 		return refused
 	}}
 	rows, err := s.writePart(ctx, img, req.Part, w)
 	switch {
+	case w.differs:
+		return errReadAnew
 	case refused != nil:
 		return statusOf(refused)
 	case err != nil:
@@ -384,7 +396,8 @@ const lockWithin = "30s"
 
 // readSettings returns the settings of a session that reads an image, beside the fixed ones.
 func readSettings() map[string]string {
-	return map[string]string{"lock_timeout": lockWithin, "row_security": "off"}
+	// The last two make a part come in the same order when it is read again after a break.
+	return map[string]string{"lock_timeout": lockWithin, "row_security": "off", "synchronize_seqscans": "off", "max_parallel_workers_per_gather": "0"}
 }
 
 // conn returns a connection in a transaction that sees the image.

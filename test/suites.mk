@@ -99,6 +99,7 @@ step-core:
 LONG_STEPS = cluster others sampled slow-one-server raft short-tools $(if $(AFTER_CLUSTERS),after-clusters)
 test-long: versions build ## the other tests that need no foreign program, and upgrades from the oldest and the newest release
 	@deploy/setup.sh plpgsql_check
+	@deploy/setup.sh iproute2
 	+@$(call steps,-j3 --keep-going $(addprefix step-,$(LONG_STEPS)))
 	@echo 'NOT RUN quorate/test/cluster $(HEAVY_CLUSTERS): make test-release runs these'
 	$(if $(OTHER_CLUSTERS),@echo 'NOT RUN quorate/test/cluster $(OTHER_CLUSTERS): make test-long without QUARTER runs these too')
@@ -136,7 +137,7 @@ step-short-decoding:
 	@$(call have_run,Decoding)
 
 # WITHOUT names steps to leave out.
-RELEASE_STEPS := generating many-statements further-statements differential-mutants values newer-values mixed-values parity decoding race-units race-bubbles race-servers release chart tools pools applications clients upgrades versions many-groups speed chaos stalls chaos-mutants
+RELEASE_STEPS := generating many-statements further-statements differential-mutants values newer-values mixed-values parity decoding race-units race-bubbles race-servers release chart tools pools applications clients upgrades versions many-groups speed chaos network stalls chaos-mutants
 test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, applications, PostgreSQL 16 to 19, and upgrades from all released commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
@@ -179,6 +180,9 @@ step-speed:
 	@$(GO_TEST) -timeout 2h -parallel 1 ./test/cluster -speed
 step-chaos:
 	@$(GO_TEST) -timeout 2h ./test/chaos -chaos.release
+step-network:
+	@deploy/setup.sh iproute2
+	@$(GO_TEST) -timeout 1h ./test/network -network.all
 step-stalls:
 	@$(GO_TEST) -timeout 1h -run '^TestStalls$$' ./test/chaos -chaos.stalls
 step-chaos-mutants:

@@ -39,6 +39,8 @@ type Hello struct {
 	BeganOn       []*Disks `protobuf:"bytes,11,rep,name=began_on,json=beganOn,proto3" json:"began_on,omitempty"`
 	HeardOn       []*Disk  `protobuf:"bytes,12,rep,name=heard_on,json=heardOn,proto3" json:"heard_on,omitempty"`
 	StatesLeases  bool     `protobuf:"varint,13,opt,name=states_leases,json=statesLeases,proto3" json:"states_leases,omitempty"` // its messages have lease_ns, so that its lease may differ
+	TakesBeats    bool     `protobuf:"varint,14,opt,name=takes_beats,json=takesBeats,proto3" json:"takes_beats,omitempty"`       // it accepts a stream with the next field
+	Beats         bool     `protobuf:"varint,15,opt,name=beats,proto3" json:"beats,omitempty"`                                   // the stream shares the first connection, and is for beats that pass a backlog there
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -160,6 +162,20 @@ func (x *Hello) GetHeardOn() []*Disk {
 func (x *Hello) GetStatesLeases() bool {
 	if x != nil {
 		return x.StatesLeases
+	}
+	return false
+}
+
+func (x *Hello) GetTakesBeats() bool {
+	if x != nil {
+		return x.TakesBeats
+	}
+	return false
+}
+
+func (x *Hello) GetBeats() bool {
+	if x != nil {
+		return x.Beats
 	}
 	return false
 }
@@ -647,6 +663,8 @@ type GroupMessage struct {
 	BytesMax      uint64                 `protobuf:"varint,20,opt,name=bytes_max,json=bytesMax,proto3" json:"bytes_max,omitempty"`
 	Reason        string                 `protobuf:"bytes,21,opt,name=reason,proto3" json:"reason,omitempty"`                   // why a leadership was given up, for logs
 	LeaseNs       int64                  `protobuf:"varint,22,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"` // of heartbeats, beats and their acks: the sender's lease; an ack grants that much
+	LacksNs       int64                  `protobuf:"varint,23,opt,name=lacks_ns,json=lacksNs,proto3" json:"lacks_ns,omitempty"` // of heartbeats: how long ago the oldest slot was chosen that the receiver may lack
+	Overdue       uint64                 `protobuf:"varint,24,opt,name=overdue,proto3" json:"overdue,omitempty"`                // with lacks_ns: a slot that the receiver should have by now
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -835,12 +853,26 @@ func (x *GroupMessage) GetLeaseNs() int64 {
 	return 0
 }
 
+func (x *GroupMessage) GetLacksNs() int64 {
+	if x != nil {
+		return x.LacksNs
+	}
+	return 0
+}
+
+func (x *GroupMessage) GetOverdue() uint64 {
+	if x != nil {
+		return x.Overdue
+	}
+	return 0
+}
+
 var File_peer_proto protoreflect.FileDescriptor
 
 const file_peer_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"peer.proto\x12\x10quorate.paxos.v1\"\x9a\x03\n" +
+	"peer.proto\x12\x10quorate.paxos.v1\"\xd1\x03\n" +
 	"\x05Hello\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x16\n" +
@@ -856,7 +888,10 @@ const file_peer_proto_rawDesc = "" +
 	" \x01(\x04R\x05heard\x122\n" +
 	"\bbegan_on\x18\v \x03(\v2\x17.quorate.paxos.v1.DisksR\abeganOn\x121\n" +
 	"\bheard_on\x18\f \x03(\v2\x16.quorate.paxos.v1.DiskR\aheardOn\x12#\n" +
-	"\rstates_leases\x18\r \x01(\bR\fstatesLeases\"8\n" +
+	"\rstates_leases\x18\r \x01(\bR\fstatesLeases\x12\x1f\n" +
+	"\vtakes_beats\x18\x0e \x01(\bR\n" +
+	"takesBeats\x12\x14\n" +
+	"\x05beats\x18\x0f \x01(\bR\x05beats\"8\n" +
 	"\x04Disk\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x18\n" +
 	"\aflushed\x18\x02 \x01(\x04R\aflushed\"5\n" +
@@ -885,7 +920,7 @@ const file_peer_proto_rawDesc = "" +
 	"\rAcceptedEntry\x12\x12\n" +
 	"\x04slot\x18\x01 \x01(\x04R\x04slot\x120\n" +
 	"\x06ballot\x18\x02 \x01(\v2\x18.quorate.paxos.v1.BallotR\x06ballot\x12-\n" +
-	"\x05entry\x18\x03 \x01(\v2\x17.quorate.paxos.v1.EntryR\x05entry\"\x8f\x05\n" +
+	"\x05entry\x18\x03 \x01(\v2\x17.quorate.paxos.v1.EntryR\x05entry\"\xc4\x05\n" +
 	"\fGroupMessage\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x12\n" +
@@ -911,7 +946,9 @@ const file_peer_proto_rawDesc = "" +
 	"\x02id\x18\x13 \x01(\x06R\x02id\x12\x1b\n" +
 	"\tbytes_max\x18\x14 \x01(\x04R\bbytesMax\x12\x16\n" +
 	"\x06reason\x18\x15 \x01(\tR\x06reason\x12\x19\n" +
-	"\blease_ns\x18\x16 \x01(\x03R\aleaseNs2H\n" +
+	"\blease_ns\x18\x16 \x01(\x03R\aleaseNs\x12\x19\n" +
+	"\blacks_ns\x18\x17 \x01(\x03R\alacksNs\x12\x18\n" +
+	"\aoverdue\x18\x18 \x01(\x04R\aoverdue2H\n" +
 	"\x04Peer\x12@\n" +
 	"\bMessages\x12\x17.quorate.paxos.v1.Frame\x1a\x17.quorate.paxos.v1.Reply(\x010\x01B\x1cZ\x1aquorate/paxosgroup/paxospbb\x06proto3"
 

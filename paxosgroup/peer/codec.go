@@ -167,6 +167,8 @@ const (
 	messageBytesMax   = 20
 	messageReason     = 21
 	messageLease      = 22
+	messageLacks      = 23
+	messageOverdue    = 24
 
 	ballotCounter = 1
 	ballotReplica = 2

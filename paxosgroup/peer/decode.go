@@ -292,6 +292,10 @@ func (d *decoder) message(b []byte, g *GroupMessage) error {
 			m.BytesMax = v
 		case messageLease:
 			m.Lease = time.Duration(v)
+		case messageLacks:
+			m.Lacks = time.Duration(v)
+		case messageOverdue:
+			m.Overdue = paxosgroup.Slot(v)
 		case messageReason:
 			if err = d.take(len(p), 1); err == nil {
 				m.Reason = paxosgroup.Reason(p)

@@ -6,7 +6,8 @@
 //     what was lost. Each direction of a pair has one stream for all groups, and
 //     a second one, on a connection of its own, for bulk: chosen entries that
 //     are fetched, and large promises. Between the two there is no order, nor
-//     does one ever hold up the other.
+//     does one ever hold up the other. Beats, which keep leases, need no order: they pass
+//     a backlog by a third stream, on the first connection.
 //   - Send never blocks and never waits to gather a batch: on an idle link the
 //     caller itself hands the frame to gRPC, a busy one sends what has gathered
 //     meanwhile in one frame. What several peers are sent is encoded once.
@@ -48,7 +49,8 @@
 // # Links
 //
 // A dead link shows within two seconds, by missing replies or by bytes that are
-// not acknowledged, and is dialled again after 20 to 500 ms.
+// not acknowledged, and is dialled again after 20 to 500 ms. A slow link is not
+// dead: no deadline covers a whole frame.
 //
 // Payloads are shared: with the sender's message until it is on the wire, and on
 // the receiving side with the frame they came in.

@@ -96,6 +96,12 @@ func sizeMessage(g *GroupMessage, encoded *encodedEntries) int {
 	if m.Lease != 0 {
 		n += 2 + sizeVarint(uint64(m.Lease))
 	}
+	if m.Lacks != 0 {
+		n += 2 + sizeVarint(uint64(m.Lacks))
+	}
+	if m.Overdue != 0 {
+		n += 2 + sizeVarint(uint64(m.Overdue))
+	}
 	if m.ID != 0 {
 		n += 2 + 8
 	}
@@ -329,4 +335,6 @@ func (e *encoder) message(g *GroupMessage, encoded *encodedEntries) {
 		e.b = append(e.b, m.Reason...)
 	}
 	e.uint(messageLease, uint64(m.Lease))
+	e.uint(messageLacks, uint64(m.Lacks))
+	e.uint(messageOverdue, uint64(m.Overdue))
 }

@@ -178,6 +178,7 @@ func (t *Transport) hello(to paxosgroup.ReplicaID) *paxospb.Hello {
 	h := &paxospb.Hello{
 		ClusterId: t.cfg.ClusterID, Sender: uint32(t.cfg.Self), Receiver: uint32(to), Version: ProtocolVersion,
 		Start: t.cfg.Life.Start, Nonces: t.cfg.Life.Nonces, Began: t.cfg.Life.Began, LeaseDurationNs: int64(t.cfg.LeaseDuration), StatesLeases: true,
+		TakesBeats: true,
 	}
 	for _, disks := range t.cfg.Life.BeganOn {
 		h.BeganOn = append(h.BeganOn, &paxospb.Disks{Disks: encodeDisks(disks)})

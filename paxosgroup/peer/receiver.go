@@ -48,12 +48,13 @@ func (s *server) Messages(stream paxospb.Peer_MessagesServer) error {
 	t.running.Add(1)
 	t.mu.Unlock()
 
-	idle := time.AfterFunc(idleAfter, func() { r.end(status.Error(codes.DeadlineExceeded, "no frame within 5 s")) })
-	defer idle.Stop()
-	welcome := make(chan paxosgroup.ReplicaID, 1)
+	// A later frame may take any time on a narrow link. The server's pings end a connection on which no byte arrives.
+	mute := time.AfterFunc(helloWithin, func() { r.end(status.Error(codes.DeadlineExceeded, "no hello within 5 s")) })
+	defer mute.Stop()
+	welcome := make(chan streamID, 1)
 	go func() {
 		defer t.running.Done()
-		r.end(t.receive(stream, r, idle, welcome))
+		r.end(t.receive(stream, r, welcome))
 	}()
 
 	alive := time.NewTimer(untilPing())
@@ -65,8 +66,11 @@ func (s *server) Messages(stream paxospb.Peer_MessagesServer) error {
 			return r.err
 		case <-t.stopping:
 			return status.Error(codes.Unavailable, errStopping.Error())
-		case from := <-welcome:
-			reply.Hello = t.hello(from)
+		case id := <-welcome:
+			if mute.Stop(); id.beats {
+				alive.Stop() // the replies of the other stream on this connection are enough
+			}
+			reply.Hello = t.hello(id.from)
 			if err := stream.Send(reply); err != nil {
 				return err
 			}
@@ -81,7 +85,7 @@ func (s *server) Messages(stream paxospb.Peer_MessagesServer) error {
 }
 
 // receive delivers what arrives until the stream ends.
-func (t *Transport) receive(stream paxospb.Peer_MessagesServer, r *receiver, idle *time.Timer, welcome chan<- paxosgroup.ReplicaID) error {
+func (t *Transport) receive(stream paxospb.Peer_MessagesServer, r *receiver, welcome chan<- streamID) error {
 	var f frame
 	if err := stream.RecvMsg(&f); err != nil {
 		return err
@@ -103,16 +107,15 @@ func (t *Transport) receive(stream paxospb.Peer_MessagesServer, r *receiver, idl
 		return status.Error(codes.FailedPrecondition, err.Error())
 	}
 	from := paxosgroup.ReplicaID(f.hello.GetSender())
-	id := streamID{from, f.hello.GetBulk()}
+	id := streamID{from, f.hello.GetBulk(), f.hello.GetBeats()}
 	t.adopt(id, r)
 	defer t.disown(id, r)
-	welcome <- from
+	welcome <- id
 	flushed, disks := uint64(0), []Disk(nil)
 	for {
 		if err := stream.RecvMsg(&f); err != nil {
 			return err
 		}
-		idle.Reset(idleAfter)
 		if err := is(from); err != nil {
 			return err
 		}

@@ -7,10 +7,9 @@ import (
 	"math/rand/v2"
 	"net"
 	"sync"
-	"syscall"
+	"sync/atomic"
 	"time"
 
-	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -27,6 +26,7 @@ type sender struct {
 	bulk      bool
 	wake      chan struct{} // holds a token when the queue has something that kick has not sent
 	accept    departure
+	passing   atomic.Pointer[passingLane] // nil: the connection has none
 
 	// sending is held while a frame is passed to gRPC, which may block unless track
 	// says that it cannot. If both are needed, take it before mu.
@@ -276,7 +276,7 @@ func (s *sender) stream(ctx context.Context, established func()) error {
 	cfg := &s.transport.cfg
 	track := new(tracker)
 	dial := func(ctx context.Context, address string) (net.Conn, error) {
-		conn, err := cfg.Dial(ctx, address)
+		conn, err := cfg.Dial(ctx, address, s.bulk)
 		if err != nil || s.bulk {
 			return conn, err
 		}
@@ -287,7 +287,7 @@ func (s *sender) stream(ctx context.Context, established func()) error {
 		grpc.WithContextDialer(dial),
 		grpc.WithDisableRetry(),
 		grpc.WithReadBufferSize(32<<10),
-		grpc.WithWriteBufferSize(128<<10),
+		grpc.WithWriteBufferSize(writeBufferBytes),
 		grpc.WithStaticStreamWindowSize(replyWindowBytes), // else gRPC measures the link with pings
 		grpc.WithDefaultCallOptions(grpc.CallContentSubtype(codecName)))
 	if err != nil {
@@ -296,7 +296,7 @@ func (s *sender) stream(ctx context.Context, established func()) error {
 	defer conn.Close()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	watchdog := time.AfterFunc(deadAfter, func() { cancel(errDead) })
+	watchdog := time.AfterFunc(DeadAfter, func() { cancel(errDead) })
 	defer watchdog.Stop()
 	// If we gave up ourselves, the stream's error is only a consequence.
 	because := func(err error) error {
@@ -331,7 +331,7 @@ func (s *sender) stream(ctx context.Context, established func()) error {
 	if met := cfg.Met; met != nil {
 		met(s.id)
 	}
-	watchdog.Reset(deadAfter)
+	watchdog.Reset(DeadAfter)
 	s.setStream(stream, track)
 	defer s.setStream(nil, nil)
 	established()
@@ -344,10 +344,15 @@ func (s *sender) stream(ctx context.Context, established func()) error {
 				cancel(err)
 				return
 			}
-			watchdog.Reset(deadAfter)
+			watchdog.Reset(DeadAfter)
 		}
 	}()
 	defer func() { <-received }()
+	if !s.bulk && reply.GetHello().GetTakesBeats() {
+		var passing sync.WaitGroup
+		passing.Go(func() { cancel(s.passBeats(ctx, conn, track)) })
+		defer passing.Wait()
+	}
 	defer cancel(nil)
 
 	ping := time.NewTimer(untilPing())
@@ -368,20 +373,4 @@ func (s *sender) stream(ctx context.Context, established func()) error {
 			return context.Cause(ctx)
 		}
 	}
-}
-
-// dial connects so that the kernel closes a connection whose bytes are not
-// acknowledged. Missing replies do not reveal such a half-open link.
-func dial(ctx context.Context, address string) (net.Conn, error) {
-	d := net.Dialer{
-		Timeout: dialTimeout,
-		Control: func(_, _ string, c syscall.RawConn) error {
-			var serr error
-			err := c.Control(func(fd uintptr) {
-				serr = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(deadAfter.Milliseconds()))
-			})
-			return errors.Join(err, serr)
-		},
-	}
-	return d.DialContext(ctx, "tcp", address)
 }

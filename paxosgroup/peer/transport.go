@@ -68,8 +68,9 @@ type Config struct {
 	// durations of its grants is refused if it has another; 0: not looked at.
 	LeaseDuration time.Duration
 
-	// Dial, if set, opens the connections to peers instead of TCP.
-	Dial func(ctx context.Context, address string) (net.Conn, error)
+	// Dial opens the two connections to a peer. It should have the kernel end one whose bytes are not acknowledged
+	// for DeadAfter, because missing replies do not reveal such a half-open link. Nil means plain TCP.
+	Dial func(ctx context.Context, address string, bulk bool) (net.Conn, error)
 
 	Credentials credentials.TransportCredentials // nil: plain text
 	// Vouch, if set, is given the context of each stream, of either direction, which holds
@@ -87,6 +88,9 @@ const (
 	// ProtocolVersion is that of the connections between replicas; both must have the same.
 	ProtocolVersion = 1
 
+	// DeadAfter is how long a peer may send no reply.
+	DeadAfter = 2 * time.Second
+
 	queueMessagesDefault = 1 << 16
 	queueBytesDefault    = 64 << 20
 	bulkBytesDefault     = 16 << 20
@@ -95,13 +99,16 @@ const (
 	receiveBytesMax      = 64 << 20
 	streamWindowBytes    = 8 << 20
 	replyWindowBytes     = 64 << 10
+	writeBufferBytes     = 32 << 10 // whatever passes a large message still waits behind this much of it
 
 	keepaliveMin = 500 * time.Millisecond // between a caller's questions whether the link is alive
+	// A server asks a caller from which no byte has come for callerQuiet. After callerSilent more it ends the connection, and
+	// with it all that the caller's streams hold. A machine that has lost its power never closes a connection.
+	callerQuiet  = 10 * time.Second
+	callerSilent = 10 * time.Second
 
 	pingInterval   = 500 * time.Millisecond
-	deadAfter      = 2 * time.Second // without a reply
-	idleAfter      = 5 * time.Second // without a frame: a large one takes its time on a slow link
-	dialTimeout    = time.Second
+	helloWithin    = 5 * time.Second
 	reconnectMin   = 20 * time.Millisecond
 	reconnectMax   = 500 * time.Millisecond
 	refusedBackoff = 2 * time.Second // a hello that was refused seldom mends itself
@@ -131,8 +138,8 @@ type senders struct{ main, bulk *sender }
 
 // streamID is whose incoming stream it is, and which.
 type streamID struct {
-	from paxosgroup.ReplicaID
-	bulk bool
+	from        paxosgroup.ReplicaID
+	bulk, beats bool
 }
 
 // New returns a transport; it connects when Run is called and takes streams when
@@ -155,7 +162,9 @@ func New(cfg Config) (*Transport, error) {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	if cfg.Dial == nil {
-		cfg.Dial = dial
+		cfg.Dial = func(ctx context.Context, address string, _ bool) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", address)
+		}
 	}
 	if cfg.Credentials == nil {
 		cfg.Credentials = insecure.NewCredentials()
@@ -193,7 +202,8 @@ func ServerOptions() []grpc.ServerOption {
 		grpc.InitialWindowSize(streamWindowBytes),
 		grpc.InitialConnWindowSize(streamWindowBytes),
 		grpc.ReadBufferSize(128 << 10),
-		grpc.WriteBufferSize(128 << 10),
+		grpc.WriteBufferSize(writeBufferBytes),
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: callerQuiet, Timeout: callerSilent}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: keepaliveMin, PermitWithoutStream: true}),
 	}
 }
@@ -239,6 +249,9 @@ func (t *Transport) Send(g paxosgroup.GroupID, msgs []paxosgroup.Message) {
 		m := &msgs[i]
 		s := peers[m.To].main
 		if s == nil {
+			continue
+		}
+		if (m.Kind == paxosgroup.MsgBeat || m.Kind == paxosgroup.MsgBeatAck) && s.overtake(GroupMessage{Group: g, Message: *m}) {
 			continue
 		}
 		if m.Kind == paxosgroup.MsgLearn || m.Kind == paxosgroup.MsgPromise && len(m.Accepted) > 0 && weight(m) > bulkPromiseMin {

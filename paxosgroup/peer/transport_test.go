@@ -38,8 +38,10 @@ type network interface {
 
 type tcp struct{}
 
-func (tcp) Listen(address string) (net.Listener, error)                { return net.Listen("tcp", address) }
-func (tcp) Dial(ctx context.Context, address string) (net.Conn, error) { return dial(ctx, address) }
+func (tcp) Listen(address string) (net.Listener, error) { return net.Listen("tcp", address) }
+func (tcp) Dial(ctx context.Context, address string) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, "tcp", address)
+}
 
 // startNode starts a node on TCP.
 func startNode(t testing.TB, cluster string, self paxosgroup.ReplicaID, address string, change func(*Config)) *node {
@@ -50,7 +52,8 @@ func startNode(t testing.TB, cluster string, self paxosgroup.ReplicaID, address 
 func startNodeOn(t testing.TB, on network, cluster string, self paxosgroup.ReplicaID, address string, change func(*Config)) *node {
 	t.Helper()
 	n := &node{arrived: make(chan struct{}, 1)}
-	cfg := Config{ClusterID: cluster, Self: self, Dial: on.Dial, Deliver: func(_ paxosgroup.ReplicaID, batch []GroupMessage) {
+	dial := func(ctx context.Context, address string, _ bool) (net.Conn, error) { return on.Dial(ctx, address) }
+	cfg := Config{ClusterID: cluster, Self: self, Dial: dial, Deliver: func(_ paxosgroup.ReplicaID, batch []GroupMessage) {
 		n.mu.Lock()
 		n.got = append(n.got, batch...)
 		n.mu.Unlock()
@@ -247,7 +250,7 @@ func TestSilentLinkIsGivenUp(t *testing.T) {
 		a.SetPeers(map[paxosgroup.ReplicaID]string{2: proxy.address})
 		eventually.True(t, time.Minute, "connect", a.connected)
 		proxy.swallow.Store(true)
-		eventually.True(t, deadAfter+pingInterval, "notice", func() bool { return !a.connected() })
+		eventually.True(t, DeadAfter+pingInterval, "notice", func() bool { return !a.connected() })
 		proxy.swallow.Store(false)
 		eventually.True(t, time.Minute, "reconnect after healing", a.connected)
 	})

@@ -157,8 +157,12 @@ func (c *cluster) startOn(i int, listener net.Listener) {
 	link := peer.Config{ClusterID: "test", Self: n.id, Deliver: func(from paxosgroup.ReplicaID, batch []peer.GroupMessage) {
 		n.runner.Deliver(from, batch)
 	}}
-	if link.Dial = c.dial; c.dial == nil && c.memory != nil {
-		link.Dial = c.memory.Dial
+	dial := c.dial
+	if dial == nil && c.memory != nil {
+		dial = c.memory.Dial
+	}
+	if dial != nil {
+		link.Dial = func(ctx context.Context, address string, _ bool) (net.Conn, error) { return dial(ctx, address) }
 	}
 	if n.transport, err = peer.New(link); err != nil {
 		c.t.Fatal(err)

@@ -20,6 +20,7 @@ import (
 	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/host/credentials"
+	"quorate/sidecar/host/link"
 	"quorate/sidecar/operator/recovery/recoverypb"
 )
 
@@ -32,6 +33,7 @@ type Access struct {
 	log     *slog.Logger
 	members atomic.Pointer[[]paxosgroup.Member]
 	callers *Callers
+	dialer  link.Dialer
 }
 
 // NewAccess reads the files that the configuration names.
@@ -54,6 +56,9 @@ func NewAccess(cfg *config.Config, log *slog.Logger) (*Access, error) {
 
 // Keeper has this region's certificate; nil: TLS is off.
 func (a *Access) Keeper() *credentials.Keeper { return a.keeper }
+
+// Dialer opens all connections of this process to other regions.
+func (a *Access) Dialer() *link.Dialer { return &a.dialer }
 
 // Run reloads certificates when their files change, until ctx ends.
 func (a *Access) Run(ctx context.Context) error {

@@ -14,6 +14,7 @@ import (
 	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/host/credentials"
+	"quorate/sidecar/host/link"
 )
 
 // Clients holds one connection to each other region's sidecar, for
@@ -74,9 +75,9 @@ func (c *Clients) Conn(region string) (*grpc.ClientConn, error) {
 func (c *Clients) dial(region, address string) (*grpc.ClientConn, error) {
 	conn, err := grpc.NewClient("passthrough:///"+address,
 		grpc.WithTransportCredentials(c.access.client(region)),
-		grpc.WithContextDialer(c.Dial),
+		grpc.WithContextDialer(c.open),
 		grpc.WithNoProxy(), // HTTPS_PROXY is meant for the internet; regions have their own network
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second}),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: silenceMax}),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: reconnectBackoff, MinConnectTimeout: 2 * time.Second}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64<<20)),
 	)
@@ -84,6 +85,22 @@ func (c *Clients) dial(region, address string) (*grpc.ClientConn, error) {
 		return nil, fmt.Errorf("region %s at %s: %w", region, address, err)
 	}
 	return conn, nil
+}
+
+// silenceMax is how long a ping, or any bytes, may go unanswered. Callers then learn at once that a region is gone.
+const silenceMax = 3 * time.Second
+
+func (c *Clients) open(ctx context.Context, address string) (net.Conn, error) {
+	if c.Dial != nil {
+		return c.Dial(ctx, address)
+	}
+	return c.access.dialer.Dial(ctx, address, link.Use{Silence: silenceMax})
+}
+
+// Link returns what the kernel knows of the link to a region.
+func (c *Clients) Link(region string) link.State {
+	listed, _ := c.cfg.Current().Listed(region)
+	return c.access.dialer.State(listed.Peer)
 }
 
 // Keeper has this region's certificate; nil: TLS is off.

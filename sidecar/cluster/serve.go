@@ -15,6 +15,7 @@ import (
 	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/host/credentials"
+	"quorate/sidecar/host/link"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/admin/adminpb"
 )
@@ -33,7 +34,7 @@ func Serve(ctx context.Context, cfg *config.Config, access *Access, register fun
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
-		if err := server.Serve(credentials.Guard(listener)); err != nil && ctx.Err() == nil {
+		if err := server.Serve(credentials.Guard(link.Listener(listener))); err != nil && ctx.Err() == nil {
 			return fmt.Errorf("listen.peer: %w", err)
 		}
 		return nil

@@ -17,12 +17,16 @@ import (
 func (r *Region) pipeline() prover.Pipeline {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	p := prover.Pipeline{Connected: r.conn != nil && r.database.synchronous, Captured: r.ledger.Captured, Suspended: true}
+	// A closed database is not asked for proofs. Its repair may wait for a bad link, which is no fault of PostgreSQL.
+	p := prover.Pipeline{Connected: r.conn != nil && r.database.synchronous && !r.Blocked(), Captured: r.ledger.Captured, Suspended: true}
 	if r.stream == nil {
 		return p
 	}
 	p.Confirmed = r.stream.Confirmed()
 	p.Suspended = r.held || r.databases().Holding() || !r.shards.Directory().Decided() || slices.ContainsFunc(r.shards.Running(), lacksQuorum)
+	for _, s := range r.shards.Running() {
+		p.Pieces += s.PiecesChosen()
+	}
 	awaited := r.ledger.Capturing.Of
 	if pending := r.ledger.Pending; len(pending) > 0 {
 		if !pending[0].Unresolved() {

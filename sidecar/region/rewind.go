@@ -297,6 +297,9 @@ func (c *connection) undoWith(ctx context.Context, found *rewind.Collector, regi
 		return done, &sourceError{err}
 	}
 	defer rows.Close()
+	if !release() {
+		return done, &sourceError{opening.Err()}
+	}
 	slots, err := seeding.SlotsOf(rows)
 	if err != nil {
 		return done, &sourceError{err}
@@ -310,12 +313,9 @@ func (c *connection) undoWith(ctx context.Context, found *rewind.Collector, regi
 			continue
 		}
 		due[part] = commits
-		if err := part.AwaitRowsAt(opening, slots[part.Shard().Name()]); err != nil {
+		if err := part.AwaitRowsAt(ctx, slots[part.Shard().Name()]); err != nil {
 			return done, &sourceError{err}
 		}
-	}
-	if !release() {
-		return done, &sourceError{opening.Err()}
 	}
 	left := len(due)
 	for part, commits := range due {

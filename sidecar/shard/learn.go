@@ -152,7 +152,7 @@ func (s *Shard) Learn(ctx context.Context) error {
 		for i := range batch {
 			s.learnOne(&batch[i])
 		}
-		s.view.chosenAt.add(reader.Position()-1, time.Now())
+		s.view.chosenAt.add(reader.Position()-1, time.Now().Add(-s.unreceived(reader.Position()-2)))
 		s.database.Confirm()
 		s.mu.Notify()
 		s.mu.Unlock()

@@ -26,6 +26,7 @@ const (
 type sending struct {
 	attempts map[uint64]attempt // of the present stream, until the log has their end
 	unchosen int                // bytes
+	chosen   uint64             // pieces
 	window   []chosenPiece      // the newest ones, which followers need not have applied yet
 	due      paxosgroup.Slot    // of the last piece before these
 }
@@ -51,6 +52,7 @@ func (se *sending) learn(slot paxosgroup.Slot, p *entry.Payload) {
 		}
 		return
 	}
+	se.chosen++
 	se.unchosen = max(0, se.unchosen-len(p.Body))
 	se.window = append(se.window, chosenPiece{slot, len(p.Body), int(p.Header.Changes)})
 	var bytes, changes int
@@ -61,6 +63,9 @@ func (se *sending) learn(slot paxosgroup.Slot, p *entry.Payload) {
 		}
 	}
 }
+
+// PiecesChosen counts this region's pieces in the present term. The caller holds mu.
+func (s *Shard) PiecesChosen() uint64 { return s.view.sending.chosen }
 
 // ProposePiece proposes a piece, after all that was gathered, and returns the number of its entry; 0 if this
 // region may not, or not in the term of the earlier ones. Only capture calls it.

@@ -77,10 +77,8 @@ func (r *replayer) repairFrom(ctx context.Context, region string, tx replay.Tran
 	if slot < paxosgroup.Slot(tx.Slot) {
 		return fmt.Errorf("it is at slot %d", slot)
 	}
-	learning, cancel := context.WithTimeout(ctx, SourceWithin)
-	defer cancel()
-	if err := r.mu.Await(learning, func() bool { return r.shard.view.learned >= slot }); err != nil {
-		return fmt.Errorf("slot %d has not arrived in this region yet: %w", slot, err)
+	if err := r.shard.awaitArrival(ctx, slot); err != nil {
+		return err
 	}
 	begun := time.Now()
 	done, err := r.session.replays.Repair(ctx, replay.Repair{
@@ -97,8 +95,8 @@ func (r *replayer) repairFrom(ctx context.Context, region string, tx replay.Tran
 }
 
 const (
-	// SourceWithin is how long this region may take to receive the log up to the
-	// source's slot.
+	// SourceWithin is how long a source may take to answer, and how long no entry
+	// may arrive while this region receives the log up to the source's slot.
 	SourceWithin = 10 * time.Second
 )
 
@@ -117,8 +115,21 @@ func (se *Session) AwaitRowsAt(ctx context.Context, slot paxosgroup.Slot) error 
 	if se.replays.Beyond(uint64(slot)) {
 		return fmt.Errorf("it is at slot %d, which a further database has passed in this region", slot)
 	}
-	if err := se.mu.Await(ctx, func() bool { return se.view.learned >= slot }); err != nil {
-		return fmt.Errorf("slot %d has not arrived in this region yet: %w", slot, err)
+	return se.shard.awaitArrival(ctx, slot)
+}
+
+// awaitArrival waits until this region's log reaches a slot, for as long as entries keep arriving.
+func (s *Shard) awaitArrival(ctx context.Context, slot paxosgroup.Slot) error {
+	for seen := paxosgroup.Slot(0); seen < slot; {
+		next, cancel := context.WithTimeout(ctx, SourceWithin)
+		before := seen
+		err := s.mu.Await(next, func() bool {
+			seen = s.view.learned
+			return seen > before
+		})
+		if cancel(); err != nil {
+			return fmt.Errorf("slot %d has not arrived in this region yet: %w", slot, err)
+		}
 	}
 	return nil
 }

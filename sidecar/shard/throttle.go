@@ -84,13 +84,22 @@ func (p *pacer) lag(st paxosgroup.Status, others followers, now time.Time, behin
 	return lags[min(needed, len(lags))-1]
 }
 
-// ownLag returns how far this region's replay is behind. The caller holds mu.
+// unreceived returns the age of the oldest entry that this region's log lacks, if the leader has reported that the
+// log is behind and it ends at the given slot; else 0.
+func (s *Shard) unreceived(learned paxosgroup.Slot) time.Duration {
+	if a := s.group.Status().Arrears; learned < a.Slot {
+		return s.set.now().Sub(a.Since)
+	}
+	return 0
+}
+
+// ownLag returns how far this region's database is behind, whether or not its log has the entries. The caller holds mu.
 func (s *Shard) ownLag(standsStill bool, now time.Time) time.Duration {
 	if standsStill || s.role.held {
 		s.role.catchUp.Interrupt()
 	}
 	applied, learned := s.role.applied, s.view.learned
-	return s.role.catchUp.Lag(now, uint64(learned-min(learned, applied)), s.view.chosenAt.lag(applied, learned, now))
+	return max(s.role.catchUp.Lag(now, uint64(learned-min(learned, applied)), s.view.chosenAt.lag(applied, learned, now)), s.unreceived(learned))
 }
 
 // slowed says that replay is behind, names the disk or the table that keeps it there if one does, and says
@@ -98,6 +107,9 @@ func (s *Shard) ownLag(standsStill bool, now time.Time) time.Duration {
 func (s *Shard) slowed(lag time.Duration) (text, fix string) {
 	if lag <= s.cfg.Replay.MaxLag || s.session == nil {
 		return "", ""
+	}
+	if s.unreceived(s.view.learned) > lag/2 {
+		return fmt.Sprintf("replay is %v behind, because the log has not arrived from the other regions yet", lag.Round(time.Second)), health.FollowStatus
 	}
 	table, part := s.session.replays.Slowest()
 	text, fix = pacing.Advice(lag, pacing.Causes{Table: table, TablePart: part, DiskPart: s.session.replays.DiskPart()})

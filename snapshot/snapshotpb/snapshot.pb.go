@@ -79,6 +79,7 @@ type OpenRequest struct {
 	// What the caller can load. 0: tables in binary format without their generated
 	// columns. 1: also all that the fields of level 1 say. 2: large objects. 3: further databases.
 	Level         uint32 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
+	Receiver      string `protobuf:"bytes,4,opt,name=receiver,proto3" json:"receiver,omitempty"` // the caller's region, if it wants the image to outlast a break of the network
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -134,6 +135,57 @@ func (x *OpenRequest) GetLevel() uint32 {
 	return 0
 }
 
+func (x *OpenRequest) GetReceiver() string {
+	if x != nil {
+		return x.Receiver
+	}
+	return ""
+}
+
+type HoldRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Image         uint64                 `protobuf:"varint,1,opt,name=image,proto3" json:"image,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HoldRequest) Reset() {
+	*x = HoldRequest{}
+	mi := &file_snapshot_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HoldRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HoldRequest) ProtoMessage() {}
+
+func (x *HoldRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_snapshot_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HoldRequest.ProtoReflect.Descriptor instead.
+func (*HoldRequest) Descriptor() ([]byte, []int) {
+	return file_snapshot_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *HoldRequest) GetImage() uint64 {
+	if x != nil {
+		return x.Image
+	}
+	return 0
+}
+
 type Manifest struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Protocol          uint32                 `protobuf:"varint,1,opt,name=protocol,proto3" json:"protocol,omitempty"`
@@ -172,6 +224,7 @@ type Manifest struct {
 	GivenIdentities []*Name            `protobuf:"bytes,31,rep,name=given_identities,json=givenIdentities,proto3" json:"given_identities,omitempty"` // tables whose REPLICA IDENTITY FULL is Quorate's, not their owner's
 	Undumped        []*Property        `protobuf:"bytes,32,rep,name=undumped,proto3" json:"undumped,omitempty"`                                      // what the archive of the schema may restore wrongly
 	Unfinished      []string           `protobuf:"bytes,33,rep,name=unfinished,proto3" json:"unfinished,omitempty"`                                  // invalid indexes and pending detachments, as quorate.table_state writes them
+	Resumable       bool               `protobuf:"varint,40,opt,name=resumable,proto3" json:"resumable,omitempty"`                                   // the source answers Hold and Release, and knows all fields of FetchRequest
 	Further         []*FurtherDatabase `protobuf:"bytes,35,rep,name=further,proto3" json:"further,omitempty"`                                        // level 3, which an image has only if there are any
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -179,7 +232,7 @@ type Manifest struct {
 
 func (x *Manifest) Reset() {
 	*x = Manifest{}
-	mi := &file_snapshot_proto_msgTypes[1]
+	mi := &file_snapshot_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -191,7 +244,7 @@ func (x *Manifest) String() string {
 func (*Manifest) ProtoMessage() {}
 
 func (x *Manifest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[1]
+	mi := &file_snapshot_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -204,7 +257,7 @@ func (x *Manifest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Manifest.ProtoReflect.Descriptor instead.
 func (*Manifest) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{1}
+	return file_snapshot_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Manifest) GetProtocol() uint32 {
@@ -438,6 +491,13 @@ func (x *Manifest) GetUnfinished() []string {
 	return nil
 }
 
+func (x *Manifest) GetResumable() bool {
+	if x != nil {
+		return x.Resumable
+	}
+	return false
+}
+
 func (x *Manifest) GetFurther() []*FurtherDatabase {
 	if x != nil {
 		return x.Further
@@ -458,7 +518,7 @@ type FurtherDatabase struct {
 
 func (x *FurtherDatabase) Reset() {
 	*x = FurtherDatabase{}
-	mi := &file_snapshot_proto_msgTypes[2]
+	mi := &file_snapshot_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -470,7 +530,7 @@ func (x *FurtherDatabase) String() string {
 func (*FurtherDatabase) ProtoMessage() {}
 
 func (x *FurtherDatabase) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[2]
+	mi := &file_snapshot_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -483,7 +543,7 @@ func (x *FurtherDatabase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FurtherDatabase.ProtoReflect.Descriptor instead.
 func (*FurtherDatabase) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{2}
+	return file_snapshot_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *FurtherDatabase) GetId() uint64 {
@@ -520,7 +580,7 @@ type Property struct {
 
 func (x *Property) Reset() {
 	*x = Property{}
-	mi := &file_snapshot_proto_msgTypes[3]
+	mi := &file_snapshot_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -532,7 +592,7 @@ func (x *Property) String() string {
 func (*Property) ProtoMessage() {}
 
 func (x *Property) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[3]
+	mi := &file_snapshot_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -545,7 +605,7 @@ func (x *Property) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Property.ProtoReflect.Descriptor instead.
 func (*Property) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{3}
+	return file_snapshot_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Property) GetKind() string {
@@ -586,7 +646,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_snapshot_proto_msgTypes[4]
+	mi := &file_snapshot_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -598,7 +658,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[4]
+	mi := &file_snapshot_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -611,7 +671,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{4}
+	return file_snapshot_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Member) GetName() *Name {
@@ -640,7 +700,7 @@ type TypeNumbers struct {
 
 func (x *TypeNumbers) Reset() {
 	*x = TypeNumbers{}
-	mi := &file_snapshot_proto_msgTypes[5]
+	mi := &file_snapshot_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -652,7 +712,7 @@ func (x *TypeNumbers) String() string {
 func (*TypeNumbers) ProtoMessage() {}
 
 func (x *TypeNumbers) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[5]
+	mi := &file_snapshot_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -665,7 +725,7 @@ func (x *TypeNumbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TypeNumbers.ProtoReflect.Descriptor instead.
 func (*TypeNumbers) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{5}
+	return file_snapshot_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *TypeNumbers) GetName() *Name {
@@ -695,7 +755,7 @@ type Locale struct {
 
 func (x *Locale) Reset() {
 	*x = Locale{}
-	mi := &file_snapshot_proto_msgTypes[6]
+	mi := &file_snapshot_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -707,7 +767,7 @@ func (x *Locale) String() string {
 func (*Locale) ProtoMessage() {}
 
 func (x *Locale) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[6]
+	mi := &file_snapshot_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -720,7 +780,7 @@ func (x *Locale) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Locale.ProtoReflect.Descriptor instead.
 func (*Locale) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{6}
+	return file_snapshot_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Locale) GetProvider() string {
@@ -761,7 +821,7 @@ type SearchPath struct {
 
 func (x *SearchPath) Reset() {
 	*x = SearchPath{}
-	mi := &file_snapshot_proto_msgTypes[7]
+	mi := &file_snapshot_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -773,7 +833,7 @@ func (x *SearchPath) String() string {
 func (*SearchPath) ProtoMessage() {}
 
 func (x *SearchPath) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[7]
+	mi := &file_snapshot_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -786,7 +846,7 @@ func (x *SearchPath) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchPath.ProtoReflect.Descriptor instead.
 func (*SearchPath) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{7}
+	return file_snapshot_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SearchPath) GetRole() string {
@@ -813,7 +873,7 @@ type Name struct {
 
 func (x *Name) Reset() {
 	*x = Name{}
-	mi := &file_snapshot_proto_msgTypes[8]
+	mi := &file_snapshot_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -825,7 +885,7 @@ func (x *Name) String() string {
 func (*Name) ProtoMessage() {}
 
 func (x *Name) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[8]
+	mi := &file_snapshot_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -838,7 +898,7 @@ func (x *Name) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Name.ProtoReflect.Descriptor instead.
 func (*Name) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{8}
+	return file_snapshot_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Name) GetSchema() string {
@@ -865,7 +925,7 @@ type Collation struct {
 
 func (x *Collation) Reset() {
 	*x = Collation{}
-	mi := &file_snapshot_proto_msgTypes[9]
+	mi := &file_snapshot_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -877,7 +937,7 @@ func (x *Collation) String() string {
 func (*Collation) ProtoMessage() {}
 
 func (x *Collation) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[9]
+	mi := &file_snapshot_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -890,7 +950,7 @@ func (x *Collation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Collation.ProtoReflect.Descriptor instead.
 func (*Collation) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{9}
+	return file_snapshot_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Collation) GetName() *Name {
@@ -919,7 +979,7 @@ type Extension struct {
 
 func (x *Extension) Reset() {
 	*x = Extension{}
-	mi := &file_snapshot_proto_msgTypes[10]
+	mi := &file_snapshot_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -931,7 +991,7 @@ func (x *Extension) String() string {
 func (*Extension) ProtoMessage() {}
 
 func (x *Extension) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[10]
+	mi := &file_snapshot_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -944,7 +1004,7 @@ func (x *Extension) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Extension.ProtoReflect.Descriptor instead.
 func (*Extension) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{10}
+	return file_snapshot_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Extension) GetName() string {
@@ -992,7 +1052,7 @@ type Table struct {
 
 func (x *Table) Reset() {
 	*x = Table{}
-	mi := &file_snapshot_proto_msgTypes[11]
+	mi := &file_snapshot_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1004,7 +1064,7 @@ func (x *Table) String() string {
 func (*Table) ProtoMessage() {}
 
 func (x *Table) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[11]
+	mi := &file_snapshot_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1017,7 +1077,7 @@ func (x *Table) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Table.ProtoReflect.Descriptor instead.
 func (*Table) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{11}
+	return file_snapshot_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Table) GetName() *Name {
@@ -1093,7 +1153,7 @@ type Part struct {
 
 func (x *Part) Reset() {
 	*x = Part{}
-	mi := &file_snapshot_proto_msgTypes[12]
+	mi := &file_snapshot_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1105,7 +1165,7 @@ func (x *Part) String() string {
 func (*Part) ProtoMessage() {}
 
 func (x *Part) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[12]
+	mi := &file_snapshot_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1118,7 +1178,7 @@ func (x *Part) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Part.ProtoReflect.Descriptor instead.
 func (*Part) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{12}
+	return file_snapshot_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Part) GetTable() uint32 {
@@ -1146,7 +1206,7 @@ type Sequence struct {
 
 func (x *Sequence) Reset() {
 	*x = Sequence{}
-	mi := &file_snapshot_proto_msgTypes[13]
+	mi := &file_snapshot_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1158,7 +1218,7 @@ func (x *Sequence) String() string {
 func (*Sequence) ProtoMessage() {}
 
 func (x *Sequence) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[13]
+	mi := &file_snapshot_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1171,7 +1231,7 @@ func (x *Sequence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Sequence.ProtoReflect.Descriptor instead.
 func (*Sequence) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{13}
+	return file_snapshot_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Sequence) GetName() *Name {
@@ -1205,7 +1265,7 @@ type CatalogEntry struct {
 
 func (x *CatalogEntry) Reset() {
 	*x = CatalogEntry{}
-	mi := &file_snapshot_proto_msgTypes[14]
+	mi := &file_snapshot_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1217,7 +1277,7 @@ func (x *CatalogEntry) String() string {
 func (*CatalogEntry) ProtoMessage() {}
 
 func (x *CatalogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[14]
+	mi := &file_snapshot_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1230,7 +1290,7 @@ func (x *CatalogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogEntry.ProtoReflect.Descriptor instead.
 func (*CatalogEntry) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{14}
+	return file_snapshot_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CatalogEntry) GetCatalog() uint32 {
@@ -1248,16 +1308,21 @@ func (x *CatalogEntry) GetOid() uint32 {
 }
 
 type FetchRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Image         uint64                 `protobuf:"varint,1,opt,name=image,proto3" json:"image,omitempty"`
-	Part          uint32                 `protobuf:"varint,2,opt,name=part,proto3" json:"part,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Image uint64                 `protobuf:"varint,1,opt,name=image,proto3" json:"image,omitempty"`
+	Part  uint32                 `protobuf:"varint,2,opt,name=part,proto3" json:"part,omitempty"`
+	Zstd  bool                   `protobuf:"varint,3,opt,name=zstd,proto3" json:"zstd,omitempty"` // the caller reads that codec
+	// The caller has so many chunks of the part. They are read again and not sent. If their
+	// digest is not this one, the call fails with DATA_LOSS.
+	HasChunks     uint64 `protobuf:"varint,4,opt,name=has_chunks,json=hasChunks,proto3" json:"has_chunks,omitempty"`
+	HasDigest     uint64 `protobuf:"fixed64,5,opt,name=has_digest,json=hasDigest,proto3" json:"has_digest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FetchRequest) Reset() {
 	*x = FetchRequest{}
-	mi := &file_snapshot_proto_msgTypes[15]
+	mi := &file_snapshot_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1269,7 +1334,7 @@ func (x *FetchRequest) String() string {
 func (*FetchRequest) ProtoMessage() {}
 
 func (x *FetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[15]
+	mi := &file_snapshot_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1282,7 +1347,7 @@ func (x *FetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchRequest.ProtoReflect.Descriptor instead.
 func (*FetchRequest) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{15}
+	return file_snapshot_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *FetchRequest) GetImage() uint64 {
@@ -1295,6 +1360,27 @@ func (x *FetchRequest) GetImage() uint64 {
 func (x *FetchRequest) GetPart() uint32 {
 	if x != nil {
 		return x.Part
+	}
+	return 0
+}
+
+func (x *FetchRequest) GetZstd() bool {
+	if x != nil {
+		return x.Zstd
+	}
+	return false
+}
+
+func (x *FetchRequest) GetHasChunks() uint64 {
+	if x != nil {
+		return x.HasChunks
+	}
+	return 0
+}
+
+func (x *FetchRequest) GetHasDigest() uint64 {
+	if x != nil {
+		return x.HasDigest
 	}
 	return 0
 }
@@ -1315,7 +1401,7 @@ type Chunk struct {
 
 func (x *Chunk) Reset() {
 	*x = Chunk{}
-	mi := &file_snapshot_proto_msgTypes[16]
+	mi := &file_snapshot_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1327,7 +1413,7 @@ func (x *Chunk) String() string {
 func (*Chunk) ProtoMessage() {}
 
 func (x *Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[16]
+	mi := &file_snapshot_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1340,7 +1426,7 @@ func (x *Chunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chunk.ProtoReflect.Descriptor instead.
 func (*Chunk) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{16}
+	return file_snapshot_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Chunk) GetIndex() uint64 {
@@ -1408,7 +1494,7 @@ type CompleteRequest struct {
 
 func (x *CompleteRequest) Reset() {
 	*x = CompleteRequest{}
-	mi := &file_snapshot_proto_msgTypes[17]
+	mi := &file_snapshot_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1420,7 +1506,7 @@ func (x *CompleteRequest) String() string {
 func (*CompleteRequest) ProtoMessage() {}
 
 func (x *CompleteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[17]
+	mi := &file_snapshot_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1433,7 +1519,7 @@ func (x *CompleteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteRequest.ProtoReflect.Descriptor instead.
 func (*CompleteRequest) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{17}
+	return file_snapshot_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *CompleteRequest) GetImage() uint64 {
@@ -1451,7 +1537,7 @@ type CompleteResponse struct {
 
 func (x *CompleteResponse) Reset() {
 	*x = CompleteResponse{}
-	mi := &file_snapshot_proto_msgTypes[18]
+	mi := &file_snapshot_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1463,7 +1549,7 @@ func (x *CompleteResponse) String() string {
 func (*CompleteResponse) ProtoMessage() {}
 
 func (x *CompleteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[18]
+	mi := &file_snapshot_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1476,7 +1562,7 @@ func (x *CompleteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteResponse.ProtoReflect.Descriptor instead.
 func (*CompleteResponse) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{18}
+	return file_snapshot_proto_rawDescGZIP(), []int{19}
 }
 
 type RowsRequest struct {
@@ -1495,7 +1581,7 @@ type RowsRequest struct {
 
 func (x *RowsRequest) Reset() {
 	*x = RowsRequest{}
-	mi := &file_snapshot_proto_msgTypes[19]
+	mi := &file_snapshot_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1507,7 +1593,7 @@ func (x *RowsRequest) String() string {
 func (*RowsRequest) ProtoMessage() {}
 
 func (x *RowsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[19]
+	mi := &file_snapshot_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1520,7 +1606,7 @@ func (x *RowsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RowsRequest.ProtoReflect.Descriptor instead.
 func (*RowsRequest) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{19}
+	return file_snapshot_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RowsRequest) GetClusterId() string {
@@ -1594,7 +1680,7 @@ type RowsReply struct {
 
 func (x *RowsReply) Reset() {
 	*x = RowsReply{}
-	mi := &file_snapshot_proto_msgTypes[20]
+	mi := &file_snapshot_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1606,7 +1692,7 @@ func (x *RowsReply) String() string {
 func (*RowsReply) ProtoMessage() {}
 
 func (x *RowsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[20]
+	mi := &file_snapshot_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1619,7 +1705,7 @@ func (x *RowsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RowsReply.ProtoReflect.Descriptor instead.
 func (*RowsReply) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{20}
+	return file_snapshot_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RowsReply) GetSlot() uint64 {
@@ -1675,12 +1761,15 @@ var File_snapshot_proto protoreflect.FileDescriptor
 
 const file_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x0esnapshot.proto\x12\x13quorate.snapshot.v1\"^\n" +
+	"\x0esnapshot.proto\x12\x13quorate.snapshot.v1\"z\n" +
 	"\vOpenRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1a\n" +
 	"\bprotocol\x18\x02 \x01(\rR\bprotocol\x12\x14\n" +
-	"\x05level\x18\x03 \x01(\rR\x05level\"\xbd\v\n" +
+	"\x05level\x18\x03 \x01(\rR\x05level\x12\x1a\n" +
+	"\breceiver\x18\x04 \x01(\tR\breceiver\"#\n" +
+	"\vHoldRequest\x12\x14\n" +
+	"\x05image\x18\x01 \x01(\x04R\x05image\"\xdb\v\n" +
 	"\bManifest\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x14\n" +
 	"\x05image\x18\x02 \x01(\x04R\x05image\x12\x1d\n" +
@@ -1722,7 +1811,8 @@ const file_snapshot_proto_rawDesc = "" +
 	"\bundumped\x18  \x03(\v2\x1d.quorate.snapshot.v1.PropertyR\bundumped\x12\x1e\n" +
 	"\n" +
 	"unfinished\x18! \x03(\tR\n" +
-	"unfinished\x12>\n" +
+	"unfinished\x12\x1c\n" +
+	"\tresumable\x18( \x01(\bR\tresumable\x12>\n" +
 	"\afurther\x18# \x03(\v2$.quorate.snapshot.v1.FurtherDatabaseR\afurther\"p\n" +
 	"\x0fFurtherDatabase\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
@@ -1780,10 +1870,15 @@ const file_snapshot_proto_rawDesc = "" +
 	"\tis_called\x18\x03 \x01(\bR\bisCalled\":\n" +
 	"\fCatalogEntry\x12\x18\n" +
 	"\acatalog\x18\x01 \x01(\rR\acatalog\x12\x10\n" +
-	"\x03oid\x18\x02 \x01(\rR\x03oid\"8\n" +
+	"\x03oid\x18\x02 \x01(\rR\x03oid\"\x8a\x01\n" +
 	"\fFetchRequest\x12\x14\n" +
 	"\x05image\x18\x01 \x01(\x04R\x05image\x12\x12\n" +
-	"\x04part\x18\x02 \x01(\rR\x04part\"\xe5\x01\n" +
+	"\x04part\x18\x02 \x01(\rR\x04part\x12\x12\n" +
+	"\x04zstd\x18\x03 \x01(\bR\x04zstd\x12\x1d\n" +
+	"\n" +
+	"has_chunks\x18\x04 \x01(\x04R\thasChunks\x12\x1d\n" +
+	"\n" +
+	"has_digest\x18\x05 \x01(\x06R\thasDigest\"\xe5\x01\n" +
 	"\x05Chunk\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x120\n" +
 	"\x05codec\x18\x02 \x01(\x0e2\x1a.quorate.snapshot.v1.CodecR\x05codec\x12\x1b\n" +
@@ -1818,9 +1913,11 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x05Codec\x12\b\n" +
 	"\x04NONE\x10\x00\x12\x06\n" +
 	"\x02S2\x10\x01\x12\b\n" +
-	"\x04ZSTD\x10\x022\xc6\x02\n" +
+	"\x04ZSTD\x10\x022\xe5\x03\n" +
 	"\bSnapshot\x12I\n" +
-	"\x04Open\x12 .quorate.snapshot.v1.OpenRequest\x1a\x1d.quorate.snapshot.v1.Manifest0\x01\x12H\n" +
+	"\x04Open\x12 .quorate.snapshot.v1.OpenRequest\x1a\x1d.quorate.snapshot.v1.Manifest0\x01\x12I\n" +
+	"\x04Hold\x12 .quorate.snapshot.v1.HoldRequest\x1a\x1d.quorate.snapshot.v1.Manifest0\x01\x12R\n" +
+	"\aRelease\x12 .quorate.snapshot.v1.HoldRequest\x1a%.quorate.snapshot.v1.CompleteResponse\x12H\n" +
 	"\x05Fetch\x12!.quorate.snapshot.v1.FetchRequest\x1a\x1a.quorate.snapshot.v1.Chunk0\x01\x12W\n" +
 	"\bComplete\x12$.quorate.snapshot.v1.CompleteRequest\x1a%.quorate.snapshot.v1.CompleteResponse\x12L\n" +
 	"\x04Rows\x12 .quorate.snapshot.v1.RowsRequest\x1a\x1e.quorate.snapshot.v1.RowsReply(\x010\x01B\x1dZ\x1bquorate/snapshot/snapshotpbb\x06proto3"
@@ -1838,68 +1935,73 @@ func file_snapshot_proto_rawDescGZIP() []byte {
 }
 
 var file_snapshot_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_snapshot_proto_goTypes = []any{
 	(Codec)(0),               // 0: quorate.snapshot.v1.Codec
 	(*OpenRequest)(nil),      // 1: quorate.snapshot.v1.OpenRequest
-	(*Manifest)(nil),         // 2: quorate.snapshot.v1.Manifest
-	(*FurtherDatabase)(nil),  // 3: quorate.snapshot.v1.FurtherDatabase
-	(*Property)(nil),         // 4: quorate.snapshot.v1.Property
-	(*Member)(nil),           // 5: quorate.snapshot.v1.Member
-	(*TypeNumbers)(nil),      // 6: quorate.snapshot.v1.TypeNumbers
-	(*Locale)(nil),           // 7: quorate.snapshot.v1.Locale
-	(*SearchPath)(nil),       // 8: quorate.snapshot.v1.SearchPath
-	(*Name)(nil),             // 9: quorate.snapshot.v1.Name
-	(*Collation)(nil),        // 10: quorate.snapshot.v1.Collation
-	(*Extension)(nil),        // 11: quorate.snapshot.v1.Extension
-	(*Table)(nil),            // 12: quorate.snapshot.v1.Table
-	(*Part)(nil),             // 13: quorate.snapshot.v1.Part
-	(*Sequence)(nil),         // 14: quorate.snapshot.v1.Sequence
-	(*CatalogEntry)(nil),     // 15: quorate.snapshot.v1.CatalogEntry
-	(*FetchRequest)(nil),     // 16: quorate.snapshot.v1.FetchRequest
-	(*Chunk)(nil),            // 17: quorate.snapshot.v1.Chunk
-	(*CompleteRequest)(nil),  // 18: quorate.snapshot.v1.CompleteRequest
-	(*CompleteResponse)(nil), // 19: quorate.snapshot.v1.CompleteResponse
-	(*RowsRequest)(nil),      // 20: quorate.snapshot.v1.RowsRequest
-	(*RowsReply)(nil),        // 21: quorate.snapshot.v1.RowsReply
+	(*HoldRequest)(nil),      // 2: quorate.snapshot.v1.HoldRequest
+	(*Manifest)(nil),         // 3: quorate.snapshot.v1.Manifest
+	(*FurtherDatabase)(nil),  // 4: quorate.snapshot.v1.FurtherDatabase
+	(*Property)(nil),         // 5: quorate.snapshot.v1.Property
+	(*Member)(nil),           // 6: quorate.snapshot.v1.Member
+	(*TypeNumbers)(nil),      // 7: quorate.snapshot.v1.TypeNumbers
+	(*Locale)(nil),           // 8: quorate.snapshot.v1.Locale
+	(*SearchPath)(nil),       // 9: quorate.snapshot.v1.SearchPath
+	(*Name)(nil),             // 10: quorate.snapshot.v1.Name
+	(*Collation)(nil),        // 11: quorate.snapshot.v1.Collation
+	(*Extension)(nil),        // 12: quorate.snapshot.v1.Extension
+	(*Table)(nil),            // 13: quorate.snapshot.v1.Table
+	(*Part)(nil),             // 14: quorate.snapshot.v1.Part
+	(*Sequence)(nil),         // 15: quorate.snapshot.v1.Sequence
+	(*CatalogEntry)(nil),     // 16: quorate.snapshot.v1.CatalogEntry
+	(*FetchRequest)(nil),     // 17: quorate.snapshot.v1.FetchRequest
+	(*Chunk)(nil),            // 18: quorate.snapshot.v1.Chunk
+	(*CompleteRequest)(nil),  // 19: quorate.snapshot.v1.CompleteRequest
+	(*CompleteResponse)(nil), // 20: quorate.snapshot.v1.CompleteResponse
+	(*RowsRequest)(nil),      // 21: quorate.snapshot.v1.RowsRequest
+	(*RowsReply)(nil),        // 22: quorate.snapshot.v1.RowsReply
 }
 var file_snapshot_proto_depIdxs = []int32{
-	10, // 0: quorate.snapshot.v1.Manifest.collations:type_name -> quorate.snapshot.v1.Collation
-	11, // 1: quorate.snapshot.v1.Manifest.extensions:type_name -> quorate.snapshot.v1.Extension
-	12, // 2: quorate.snapshot.v1.Manifest.tables:type_name -> quorate.snapshot.v1.Table
-	13, // 3: quorate.snapshot.v1.Manifest.parts:type_name -> quorate.snapshot.v1.Part
-	14, // 4: quorate.snapshot.v1.Manifest.sequences:type_name -> quorate.snapshot.v1.Sequence
-	9,  // 5: quorate.snapshot.v1.Manifest.materialized_views:type_name -> quorate.snapshot.v1.Name
-	15, // 6: quorate.snapshot.v1.Manifest.excluded:type_name -> quorate.snapshot.v1.CatalogEntry
-	7,  // 7: quorate.snapshot.v1.Manifest.locale:type_name -> quorate.snapshot.v1.Locale
-	8,  // 8: quorate.snapshot.v1.Manifest.search_paths:type_name -> quorate.snapshot.v1.SearchPath
-	15, // 9: quorate.snapshot.v1.Manifest.before_ordered:type_name -> quorate.snapshot.v1.CatalogEntry
-	6,  // 10: quorate.snapshot.v1.Manifest.types:type_name -> quorate.snapshot.v1.TypeNumbers
-	5,  // 11: quorate.snapshot.v1.Manifest.members:type_name -> quorate.snapshot.v1.Member
-	9,  // 12: quorate.snapshot.v1.Manifest.given_identities:type_name -> quorate.snapshot.v1.Name
-	4,  // 13: quorate.snapshot.v1.Manifest.undumped:type_name -> quorate.snapshot.v1.Property
-	3,  // 14: quorate.snapshot.v1.Manifest.further:type_name -> quorate.snapshot.v1.FurtherDatabase
-	2,  // 15: quorate.snapshot.v1.FurtherDatabase.manifest:type_name -> quorate.snapshot.v1.Manifest
-	9,  // 16: quorate.snapshot.v1.Property.relation:type_name -> quorate.snapshot.v1.Name
-	9,  // 17: quorate.snapshot.v1.Member.name:type_name -> quorate.snapshot.v1.Name
-	9,  // 18: quorate.snapshot.v1.TypeNumbers.name:type_name -> quorate.snapshot.v1.Name
-	9,  // 19: quorate.snapshot.v1.Collation.name:type_name -> quorate.snapshot.v1.Name
-	9,  // 20: quorate.snapshot.v1.Table.name:type_name -> quorate.snapshot.v1.Name
-	9,  // 21: quorate.snapshot.v1.Table.through:type_name -> quorate.snapshot.v1.Name
-	9,  // 22: quorate.snapshot.v1.Sequence.name:type_name -> quorate.snapshot.v1.Name
+	11, // 0: quorate.snapshot.v1.Manifest.collations:type_name -> quorate.snapshot.v1.Collation
+	12, // 1: quorate.snapshot.v1.Manifest.extensions:type_name -> quorate.snapshot.v1.Extension
+	13, // 2: quorate.snapshot.v1.Manifest.tables:type_name -> quorate.snapshot.v1.Table
+	14, // 3: quorate.snapshot.v1.Manifest.parts:type_name -> quorate.snapshot.v1.Part
+	15, // 4: quorate.snapshot.v1.Manifest.sequences:type_name -> quorate.snapshot.v1.Sequence
+	10, // 5: quorate.snapshot.v1.Manifest.materialized_views:type_name -> quorate.snapshot.v1.Name
+	16, // 6: quorate.snapshot.v1.Manifest.excluded:type_name -> quorate.snapshot.v1.CatalogEntry
+	8,  // 7: quorate.snapshot.v1.Manifest.locale:type_name -> quorate.snapshot.v1.Locale
+	9,  // 8: quorate.snapshot.v1.Manifest.search_paths:type_name -> quorate.snapshot.v1.SearchPath
+	16, // 9: quorate.snapshot.v1.Manifest.before_ordered:type_name -> quorate.snapshot.v1.CatalogEntry
+	7,  // 10: quorate.snapshot.v1.Manifest.types:type_name -> quorate.snapshot.v1.TypeNumbers
+	6,  // 11: quorate.snapshot.v1.Manifest.members:type_name -> quorate.snapshot.v1.Member
+	10, // 12: quorate.snapshot.v1.Manifest.given_identities:type_name -> quorate.snapshot.v1.Name
+	5,  // 13: quorate.snapshot.v1.Manifest.undumped:type_name -> quorate.snapshot.v1.Property
+	4,  // 14: quorate.snapshot.v1.Manifest.further:type_name -> quorate.snapshot.v1.FurtherDatabase
+	3,  // 15: quorate.snapshot.v1.FurtherDatabase.manifest:type_name -> quorate.snapshot.v1.Manifest
+	10, // 16: quorate.snapshot.v1.Property.relation:type_name -> quorate.snapshot.v1.Name
+	10, // 17: quorate.snapshot.v1.Member.name:type_name -> quorate.snapshot.v1.Name
+	10, // 18: quorate.snapshot.v1.TypeNumbers.name:type_name -> quorate.snapshot.v1.Name
+	10, // 19: quorate.snapshot.v1.Collation.name:type_name -> quorate.snapshot.v1.Name
+	10, // 20: quorate.snapshot.v1.Table.name:type_name -> quorate.snapshot.v1.Name
+	10, // 21: quorate.snapshot.v1.Table.through:type_name -> quorate.snapshot.v1.Name
+	10, // 22: quorate.snapshot.v1.Sequence.name:type_name -> quorate.snapshot.v1.Name
 	0,  // 23: quorate.snapshot.v1.Chunk.codec:type_name -> quorate.snapshot.v1.Codec
-	9,  // 24: quorate.snapshot.v1.RowsRequest.table:type_name -> quorate.snapshot.v1.Name
-	3,  // 25: quorate.snapshot.v1.RowsReply.further:type_name -> quorate.snapshot.v1.FurtherDatabase
+	10, // 24: quorate.snapshot.v1.RowsRequest.table:type_name -> quorate.snapshot.v1.Name
+	4,  // 25: quorate.snapshot.v1.RowsReply.further:type_name -> quorate.snapshot.v1.FurtherDatabase
 	1,  // 26: quorate.snapshot.v1.Snapshot.Open:input_type -> quorate.snapshot.v1.OpenRequest
-	16, // 27: quorate.snapshot.v1.Snapshot.Fetch:input_type -> quorate.snapshot.v1.FetchRequest
-	18, // 28: quorate.snapshot.v1.Snapshot.Complete:input_type -> quorate.snapshot.v1.CompleteRequest
-	20, // 29: quorate.snapshot.v1.Snapshot.Rows:input_type -> quorate.snapshot.v1.RowsRequest
-	2,  // 30: quorate.snapshot.v1.Snapshot.Open:output_type -> quorate.snapshot.v1.Manifest
-	17, // 31: quorate.snapshot.v1.Snapshot.Fetch:output_type -> quorate.snapshot.v1.Chunk
-	19, // 32: quorate.snapshot.v1.Snapshot.Complete:output_type -> quorate.snapshot.v1.CompleteResponse
-	21, // 33: quorate.snapshot.v1.Snapshot.Rows:output_type -> quorate.snapshot.v1.RowsReply
-	30, // [30:34] is the sub-list for method output_type
-	26, // [26:30] is the sub-list for method input_type
+	2,  // 27: quorate.snapshot.v1.Snapshot.Hold:input_type -> quorate.snapshot.v1.HoldRequest
+	2,  // 28: quorate.snapshot.v1.Snapshot.Release:input_type -> quorate.snapshot.v1.HoldRequest
+	17, // 29: quorate.snapshot.v1.Snapshot.Fetch:input_type -> quorate.snapshot.v1.FetchRequest
+	19, // 30: quorate.snapshot.v1.Snapshot.Complete:input_type -> quorate.snapshot.v1.CompleteRequest
+	21, // 31: quorate.snapshot.v1.Snapshot.Rows:input_type -> quorate.snapshot.v1.RowsRequest
+	3,  // 32: quorate.snapshot.v1.Snapshot.Open:output_type -> quorate.snapshot.v1.Manifest
+	3,  // 33: quorate.snapshot.v1.Snapshot.Hold:output_type -> quorate.snapshot.v1.Manifest
+	20, // 34: quorate.snapshot.v1.Snapshot.Release:output_type -> quorate.snapshot.v1.CompleteResponse
+	18, // 35: quorate.snapshot.v1.Snapshot.Fetch:output_type -> quorate.snapshot.v1.Chunk
+	20, // 36: quorate.snapshot.v1.Snapshot.Complete:output_type -> quorate.snapshot.v1.CompleteResponse
+	22, // 37: quorate.snapshot.v1.Snapshot.Rows:output_type -> quorate.snapshot.v1.RowsReply
+	32, // [32:38] is the sub-list for method output_type
+	26, // [26:32] is the sub-list for method input_type
 	26, // [26:26] is the sub-list for extension type_name
 	26, // [26:26] is the sub-list for extension extendee
 	0,  // [0:26] is the sub-list for field type_name
@@ -1916,7 +2018,7 @@ func file_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_snapshot_proto_rawDesc), len(file_snapshot_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   21,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,6 +22,8 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	Snapshot_Open_FullMethodName     = "/quorate.snapshot.v1.Snapshot/Open"
+	Snapshot_Hold_FullMethodName     = "/quorate.snapshot.v1.Snapshot/Hold"
+	Snapshot_Release_FullMethodName  = "/quorate.snapshot.v1.Snapshot/Release"
 	Snapshot_Fetch_FullMethodName    = "/quorate.snapshot.v1.Snapshot/Fetch"
 	Snapshot_Complete_FullMethodName = "/quorate.snapshot.v1.Snapshot/Complete"
 	Snapshot_Rows_FullMethodName     = "/quorate.snapshot.v1.Snapshot/Rows"
@@ -34,6 +36,11 @@ type SnapshotClient interface {
 	// Open makes an image, answers with its manifest, and keeps it until the
 	// stream ends, which it does only by the caller's doing or the source's failure.
 	Open(ctx context.Context, in *OpenRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Manifest], error)
+	// Hold takes the place of the stream of Open, for a resumable image whose connection has
+	// broken. Its one answer has only the image's number.
+	Hold(ctx context.Context, in *HoldRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Manifest], error)
+	// Release ends a resumable image.
+	Release(ctx context.Context, in *HoldRequest, opts ...grpc.CallOption) (*CompleteResponse, error)
 	// Fetch streams one part of an open image. Part 0 is the schema, a custom
 	// format archive of pg_dump; the others are COPY streams.
 	Fetch(ctx context.Context, in *FetchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Chunk], error)
@@ -74,9 +81,38 @@ func (c *snapshotClient) Open(ctx context.Context, in *OpenRequest, opts ...grpc
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Snapshot_OpenClient = grpc.ServerStreamingClient[Manifest]
 
+func (c *snapshotClient) Hold(ctx context.Context, in *HoldRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Manifest], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Snapshot_ServiceDesc.Streams[1], Snapshot_Hold_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[HoldRequest, Manifest]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Snapshot_HoldClient = grpc.ServerStreamingClient[Manifest]
+
+func (c *snapshotClient) Release(ctx context.Context, in *HoldRequest, opts ...grpc.CallOption) (*CompleteResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CompleteResponse)
+	err := c.cc.Invoke(ctx, Snapshot_Release_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *snapshotClient) Fetch(ctx context.Context, in *FetchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Chunk], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Snapshot_ServiceDesc.Streams[1], Snapshot_Fetch_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Snapshot_ServiceDesc.Streams[2], Snapshot_Fetch_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -105,7 +141,7 @@ func (c *snapshotClient) Complete(ctx context.Context, in *CompleteRequest, opts
 
 func (c *snapshotClient) Rows(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[RowsRequest, RowsReply], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Snapshot_ServiceDesc.Streams[2], Snapshot_Rows_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Snapshot_ServiceDesc.Streams[3], Snapshot_Rows_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -123,6 +159,11 @@ type SnapshotServer interface {
 	// Open makes an image, answers with its manifest, and keeps it until the
 	// stream ends, which it does only by the caller's doing or the source's failure.
 	Open(*OpenRequest, grpc.ServerStreamingServer[Manifest]) error
+	// Hold takes the place of the stream of Open, for a resumable image whose connection has
+	// broken. Its one answer has only the image's number.
+	Hold(*HoldRequest, grpc.ServerStreamingServer[Manifest]) error
+	// Release ends a resumable image.
+	Release(context.Context, *HoldRequest) (*CompleteResponse, error)
 	// Fetch streams one part of an open image. Part 0 is the schema, a custom
 	// format archive of pg_dump; the others are COPY streams.
 	Fetch(*FetchRequest, grpc.ServerStreamingServer[Chunk]) error
@@ -146,6 +187,12 @@ type UnimplementedSnapshotServer struct{}
 
 func (UnimplementedSnapshotServer) Open(*OpenRequest, grpc.ServerStreamingServer[Manifest]) error {
 	return status.Error(codes.Unimplemented, "method Open not implemented")
+}
+func (UnimplementedSnapshotServer) Hold(*HoldRequest, grpc.ServerStreamingServer[Manifest]) error {
+	return status.Error(codes.Unimplemented, "method Hold not implemented")
+}
+func (UnimplementedSnapshotServer) Release(context.Context, *HoldRequest) (*CompleteResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Release not implemented")
 }
 func (UnimplementedSnapshotServer) Fetch(*FetchRequest, grpc.ServerStreamingServer[Chunk]) error {
 	return status.Error(codes.Unimplemented, "method Fetch not implemented")
@@ -187,6 +234,35 @@ func _Snapshot_Open_Handler(srv interface{}, stream grpc.ServerStream) error {
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Snapshot_OpenServer = grpc.ServerStreamingServer[Manifest]
+
+func _Snapshot_Hold_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(HoldRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(SnapshotServer).Hold(m, &grpc.GenericServerStream[HoldRequest, Manifest]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Snapshot_HoldServer = grpc.ServerStreamingServer[Manifest]
+
+func _Snapshot_Release_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(HoldRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SnapshotServer).Release(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Snapshot_Release_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SnapshotServer).Release(ctx, req.(*HoldRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
 
 func _Snapshot_Fetch_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(FetchRequest)
@@ -232,6 +308,10 @@ var Snapshot_ServiceDesc = grpc.ServiceDesc{
 	HandlerType: (*SnapshotServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
+			MethodName: "Release",
+			Handler:    _Snapshot_Release_Handler,
+		},
+		{
 			MethodName: "Complete",
 			Handler:    _Snapshot_Complete_Handler,
 		},
@@ -240,6 +320,11 @@ var Snapshot_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Open",
 			Handler:       _Snapshot_Open_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "Hold",
+			Handler:       _Snapshot_Hold_Handler,
 			ServerStreams: true,
 		},
 		{

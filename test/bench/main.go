@@ -19,6 +19,7 @@ import (
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres"
 	"quorate/sidecar/host/cputuning"
+	"quorate/test/packets"
 )
 
 // plan is how long and how often things are measured.
@@ -104,7 +105,7 @@ func run(ctx context.Context) (err error) {
 	if short {
 		usual = "^(local|wan|flexible|seed|fence|ddl)$"
 	}
-	only := flag.String("only", usual, "run the parts whose name matches; also cores, distant, logical, least, shards, manyshards, manyclients, memory, traffic, hot, tpcc, bulk, large, sequences, restore, tls, replay, orm, slowdisk, burst, sizing, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, manytables, databases, neighbours, near, transfer, availability, repair, backup, against, againstreplay")
+	only := flag.String("only", usual, "run the parts whose name matches; also cores, distant, logical, least, shards, manyshards, manyclients, memory, traffic, hot, tpcc, bulk, large, sequences, restore, tls, replay, orm, slowdisk, burst, sizing, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, manytables, databases, neighbours, near, network, transfer, availability, repair, backup, against, againstreplay")
 	kills := flag.Int("kills", 0, "how often the leader is killed; 0: as planned")
 	databases := flag.Int("databases", 0, "how many databases the cluster of part databases has; 0: as planned")
 	jobRows := flag.Int("job-rows", 0, "how many rows the bulk statements of part jobs write; 0: as planned")
@@ -127,6 +128,11 @@ func run(ctx context.Context) (err error) {
 	}
 	if b.only, err = regexp.Compile(*only); err != nil {
 		return fmt.Errorf("-only: %w", err)
+	}
+	if b.only.MatchString("network") {
+		if err := packets.Isolate(); err != nil {
+			return err
+		}
 	}
 	if b.bin, err = filepath.Abs(*bin); err != nil {
 		return err
@@ -201,6 +207,7 @@ func run(ctx context.Context) (err error) {
 		{"databases", b.databases},
 		{"neighbours", b.neighbours},
 		{"near", b.near},
+		{"network", b.network},
 		{"transfer", b.transfer},
 		{"availability", b.availability},
 		{"repair", b.repair},

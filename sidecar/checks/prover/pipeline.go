@@ -19,6 +19,7 @@ type Pipeline struct {
 
 	Awaits  Stage           // what the next confirmation waits for
 	Learned paxosgroup.Slot // with AwaitsLog: how far that log is chosen
+	Pieces  uint64          // grows with each chosen piece of a running transaction
 }
 
 // Stage is a part of the pipeline.
@@ -54,6 +55,8 @@ func (w *watcher) look() {
 	case now.Suspended || !now.Connected:
 		p.Note(liveness.Confirmation, liveness.Suspended)
 	case now.Awaits == AwaitsLog && last.Awaits == AwaitsLog && now.Learned > last.Learned:
+		p.Note(liveness.Confirmation, liveness.Advanced)
+	case now.Awaits == AwaitsStream && now.Pieces > last.Pieces: // the stream is read only as fast as the log takes them
 		p.Note(liveness.Confirmation, liveness.Advanced)
 	}
 

@@ -3,7 +3,6 @@ package prover
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -51,18 +50,19 @@ type Prover struct {
 	writing   atomic.Bool // the server was asked to write in its tablespaces, and has not answered
 
 	// Each holds a token when its goroutine has something to do.
-	look, login, secondLogin, flush, touch, tell chan struct{}
+	look, login, secondLogin, flush, touch, tell, compare chan struct{}
 
 	mu       sync.Mutex // a leaf, never held over I/O
 	monitor  *liveness.Monitor
 	evidence [liveness.Proofs]liveness.Evidence // since the last observation
+	contest  contest
 }
 
 // New returns a Prover, and adds its part to the region's status and metrics.
 func New(c Config) *Prover {
 	p := &Prover{cfg: c, limits: liveness.LimitsOf(c.Region.StallTimeout)}
 	p.monitor = liveness.New(p.limits)
-	for _, token := range []*chan struct{}{&p.look, &p.login, &p.secondLogin, &p.flush, &p.touch, &p.tell} {
+	for _, token := range []*chan struct{}{&p.look, &p.login, &p.secondLogin, &p.flush, &p.touch, &p.tell, &p.compare} {
 		*token = make(chan struct{}, 1)
 	}
 	c.Shards.AddToStatus(func(_ string, r *admin.RegionStatus) { r.Liveness = p.state() })
@@ -80,6 +80,7 @@ func (p *Prover) Run(ctx context.Context, db *pgserver.Server) error {
 	wake(p.touch) // data_dir gets its reserve at once
 	start(p.tell, (&teller{prover: p}).logChanges)
 	if db != nil {
+		start(p.compare, func() { p.compareLinks(ctx) })
 		start(p.look, (&watcher{prover: p, activity: db.NewActivity()}).look)
 		// The process of one attempt may be the only one that hangs, so a second attempt begins when the first is late.
 		start(p.login, func() { p.proveLogin(ctx, db) })
@@ -94,6 +95,9 @@ func (p *Prover) Run(ctx context.Context, db *pgserver.Server) error {
 		case <-tick.After(p.limits.Tick):
 		}
 		now, leads := time.Now(), p.leads()
+		if leads {
+			p.observeLinks(now)
+		}
 		p.observe(now.Sub(last), leads)
 		last = now
 		why, successor := p.decide(ctx, leads)
@@ -184,18 +188,18 @@ func (p *Prover) decide(ctx context.Context, leads bool) (why paxosgroup.Reason,
 		return "", 0
 	}
 	others := p.candidates(ctx)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	others = slices.DeleteFunc(others, func(r admin.RegionStatus) bool { return p.slower(r.Name) })
 	states := make([]liveness.State, len(others))
 	for i, r := range others {
 		states[i] = r.Liveness
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
 	chosen, givesWay := p.monitor.Decide(leads, states)
 	if !givesWay {
 		return "", 0
 	}
-	first := p.overdue()[0]
-	return paxosgroup.Reason(fmt.Sprintf("%s for %v", symptoms[first], p.monitor.Age(first).Round(time.Second))), others[chosen].ReplicaID
+	return paxosgroup.Reason(p.symptom(p.overdue()[0])), others[chosen].ReplicaID
 }
 
 // candidates returns the other regions that could lead, those first that have applied most. Drained ones, and those with a newer

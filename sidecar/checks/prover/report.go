@@ -39,7 +39,11 @@ func (p *Prover) reportHealth(_ string, _ time.Time, r *health.Report) {
 	defer p.mu.Unlock()
 	for i, proof := range p.overdue() {
 		if consequence := proof == liveness.Confirmation || proof == liveness.Promotion; i == 0 || !consequence {
-			r.Add(health.Stalled, health.Of("the region is stalled: "+symptoms[proof]+" for "+p.monitor.Age(proof).Round(time.Second).String(), showStuck))
+			show := showStuck
+			if proof == liveness.Confirmation && p.outpaced() {
+				show = "ss -tin"
+			}
+			r.Add(health.Stalled, health.Of("the region is stalled: "+p.symptom(proof), show))
 		}
 	}
 }
@@ -53,11 +57,14 @@ type teller struct {
 func (t *teller) logChanges() {
 	p := t.prover
 	p.mu.Lock()
-	overdue := p.overdue()
+	overdue, reason := p.overdue(), ""
+	if len(overdue) > 0 {
+		reason = p.symptom(overdue[0])
+	}
 	p.mu.Unlock()
 	switch {
 	case len(overdue) > 0 && !t.told:
-		p.cfg.Logger.Error("region is stalled: it leaves the lead to another region if one is steady", "proof", overdue[0].String(), "reason", symptoms[overdue[0]])
+		p.cfg.Logger.Error("region is stalled: it leaves the lead to another region if one is steady", "proof", overdue[0].String(), "reason", reason)
 	case len(overdue) == 0 && t.told:
 		p.cfg.Logger.Info("region is no longer stalled")
 	}

@@ -14,13 +14,14 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/runner"
 	"quorate/sidecar/consumers/archiver/archiverpb"
+	"quorate/sidecar/host/link"
 	"quorate/sidecar/shard"
 )
 
 const (
 	// indexWithin bounds the wait for the logs to reach their read indexes here.
 	indexWithin = 5 * time.Second
-	// readWithin bounds another region's answer with entries.
+	// readWithin bounds the wait for the first byte of another region's answer with entries.
 	readWithin = 20 * time.Second
 	// absentMax is how long the archive waits for a region that does not answer, and that may have
 	// entries which all others have truncated.
@@ -156,14 +157,12 @@ func (l *clusterLogs) read(ctx context.Context, e extent, after paxosgroup.Slot,
 }
 
 func (l *clusterLogs) readFrom(ctx context.Context, region string, e extent, after paxosgroup.Slot, maxBytes int) (backup.Run, error) {
-	ctx, cancel := context.WithTimeout(ctx, readWithin)
-	defer cancel()
 	run := backup.Run{Group: e.group, Shard: e.shard}
-	peer, err := peerOf(l.cfg, region)
+	conn, err := l.cfg.Shards.Main().Peers().Conn(region)
 	if err != nil {
 		return run, err
 	}
-	reply, err := peer.Read(ctx, &archiverpb.ReadRequest{ClusterId: l.cfg.ClusterID, Shard: e.shard, After: uint64(after), Last: uint64(e.last), MaxBytes: uint64(maxBytes)})
+	reply, err := archiverpb.NewArchivingClient(link.Patient(conn, readWithin)).Read(ctx, &archiverpb.ReadRequest{ClusterId: l.cfg.ClusterID, Shard: e.shard, After: uint64(after), Last: uint64(e.last), MaxBytes: uint64(maxBytes)})
 	if err != nil {
 		return run, err
 	}

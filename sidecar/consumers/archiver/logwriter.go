@@ -17,9 +17,12 @@ const (
 	objectBytes = 16 << 20
 	// idleEvery is the interval between the objects of an idle cluster, which only say that it was idle.
 	idleEvery = time.Hour
-	// objectWithin bounds the work for one object, and surveyWithin that for reading many headers.
+	// objectWithin bounds the work for one header or note, and surveyWithin that for reading many headers.
 	objectWithin = 2 * time.Minute
 	surveyWithin = 15 * time.Minute
+	// writeWithin lets a link of 100 kbit/s carry objectBytes. It is for a file system that hangs: S3 and other regions
+	// are given up as soon as they fall silent.
+	writeWithin = 30 * time.Minute
 )
 
 // extent is the chosen slots that this region has of one log: those after base, up to last.
@@ -129,7 +132,7 @@ func (w *logWriter) lacks(extents []extent) bool {
 // writeObject stores the next object, and reports whether that reaches the end of the extents. If
 // so, it is complete up to the given time, unless that is zero.
 func (w *logWriter) writeObject(ctx context.Context, extents []extent, complete time.Time) (reached bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, objectWithin)
+	ctx, cancel := context.WithTimeout(ctx, writeWithin)
 	defer cancel()
 	var previous backup.LogObject
 	if w.head != nil {

@@ -4,7 +4,6 @@ import (
 	"crypto/tls"
 	"net"
 	"sync/atomic"
-	"syscall"
 )
 
 const (
@@ -77,14 +76,6 @@ func (c *guardedConn) Read(b []byte) (int, error) {
 func (c *guardedConn) Close() error {
 	c.prove()
 	return c.Conn.Close()
-}
-
-// SyscallConn implements syscall.Conn, by which gRPC sets timeouts of TCP.
-func (c *guardedConn) SyscallConn() (syscall.RawConn, error) {
-	if s, ok := c.Conn.(syscall.Conn); ok {
-		return s.SyscallConn()
-	}
-	return nil, syscall.EINVAL
 }
 
 // Proved says that the caller of a connection has shown a certificate. It does nothing

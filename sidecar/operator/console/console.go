@@ -14,6 +14,7 @@ import (
 
 	"quorate/sidecar/consumers/archiver/archiverpb"
 	"quorate/sidecar/consumers/replicationslots/slotspb"
+	"quorate/sidecar/host/link"
 	"quorate/sidecar/operator/console/consolepb"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/admin/adminpb"
@@ -46,6 +47,7 @@ type Config struct {
 	Commits func() map[string]*recent.Commits // of this region, by shard
 	Conn    func(region string) (*grpc.ClientConn, error)
 
+	Link     func(region string) link.State                 // may be nil
 	Events   *Events                                        // may be nil
 	Capacity func(context.Context) *consolepb.CapacityReply // of this region; may be nil
 }
@@ -68,6 +70,7 @@ func (c *Console) Handler() http.Handler {
 	mux.Handle("GET "+Path, http.StripPrefix(Path, http.FileServerFS(files)))
 	mux.Handle("GET "+Path+"api/state", shared(200*time.Millisecond, c.state))
 	mux.Handle("GET "+Path+"api/round-trips", shared(3*time.Second, c.roundTrips))
+	mux.Handle("GET "+Path+"api/links", shared(time.Second, c.links))
 	mux.Handle("GET "+Path+"api/doctor", shared(2*time.Second, c.doctor))
 	mux.Handle("GET "+Path+"api/services", shared(time.Second, c.services))
 	mux.Handle("GET "+Path+"api/capacity", shared(5*time.Second, c.capacity))

@@ -4,6 +4,7 @@
 //	GET /console/                           the page, from the files in assets
 //	GET /console/api/state                  regions, shards and recent commits
 //	GET /console/api/round-trips            between all regions
+//	GET /console/api/links                  their rates and losses
 //	GET /console/api/doctor                 the findings of paxosctl doctor
 //	GET /console/api/capacity               disks, logs and certificates
 //	GET /console/api/services               backups, replication slots and the history

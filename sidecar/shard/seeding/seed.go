@@ -152,6 +152,10 @@ func (s *Seeder) loadOnce(ctx context.Context, region string, above paxosgroup.S
 	manifest, err := snapshot.Load(ctx, snapshot.LoadConfig{
 		Client: conn, ConnString: s.Server.SeedDSN(), Name: s.Server.DatabaseName(), ClusterID: fmt.Sprintf("%016x", s.ClusterID),
 		BinDir: bin, Dir: s.Server.SeedDir(), Streams: s.Region.Snapshot.Parallel, Logger: s.Logger, ResetIdentities: true,
+		Receiver: s.Region.Region,
+		Replaceable: func(ctx context.Context) bool {
+			return slices.ContainsFunc(s.ImageSources(ctx, above), func(other string) bool { return other != region })
+		},
 		Create: func(ctx context.Context, m snapshot.Manifest) error {
 			if image.Base, err = paxosgroup.DecodeBase(m.Base); err != nil {
 				return fmt.Errorf("image of region %s: %w", region, err)

@@ -15,12 +15,13 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/runner"
 	"quorate/replication/entry"
+	"quorate/sidecar/host/link"
 	"quorate/sidecar/shard/shardlog/shardlogpb"
 	"quorate/sidecar/status/fanout"
 )
 
 const (
-	// baseWithin bounds the question where another region's log begins, and readWithin one read of it.
+	// baseWithin bounds the question where another region's log begins, and readWithin the wait for the first byte of a read.
 	baseWithin = 2 * time.Second
 	readWithin = time.Minute
 	// readBytesMax bounds the payload of one answer, unless a single entry is larger.
@@ -64,7 +65,7 @@ func (r *Remote) read(ctx context.Context, region, shard string, from paxosgroup
 		return nil, err
 	}
 	request := &shardlogpb.ReadRequest{ClusterId: r.ClusterID, Shard: shard, From: uint64(from), MaxBytes: uint64(maxBytes)}
-	return shardlogpb.NewLogsClient(conn).Read(ctx, request, grpc.MaxCallRecvMsgSize(replyBytesMax))
+	return shardlogpb.NewLogsClient(link.Patient(conn, readWithin)).Read(ctx, request, grpc.MaxCallRecvMsgSize(replyBytesMax))
 }
 
 // regionBase is where a region's log begins.
@@ -147,8 +148,6 @@ func (r *Remote) search(ctx context.Context, shard string, group Group, from pax
 
 // entriesOf returns what a region has from a slot on; nothing if it does not answer.
 func (r *Remote) entriesOf(ctx context.Context, region, shard string, from paxosgroup.Slot, maxBytes int) []paxosgroup.Delivered {
-	ctx, cancel := context.WithTimeout(ctx, readWithin)
-	defer cancel()
 	reply, err := r.read(ctx, region, shard, from, maxBytes)
 	if err != nil {
 		return nil

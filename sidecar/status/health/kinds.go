@@ -55,6 +55,7 @@ var (
 	ReplicationSlots       = define("replication_slot", Note, "#a-replication-slot-is-at-risk-or-lost")
 	TruncationBlocked      = define("truncation_blocked", Note, "#the-log-cannot-be-truncated")
 	RemoteApply            = define("remote_apply", Note, "#remote_apply-waits")
+	Network                = define("network", Note, "#a-link-is-bad")
 	ReplayHeld             = defineRoutine("replay_waits_for_image")
 	ReplayBlocked          = define("replay_blocked", Note, "#replay-is-behind")
 	ReplayLag              = define("replay_behind", Note, "#replay-is-behind")

@@ -35,6 +35,7 @@ const (
 	Advanced           // a part of a large transaction ahead of the proof has got through
 	Passed
 	Needless // the region has no database in service
+	Failed   // the proof comes far more slowly than it would in another region, so it is overdue at once
 )
 
 // State is what a region tells the others. Its values travel between regions, and older sidecars send the empty one.
@@ -111,6 +112,9 @@ func (m *Monitor) Observe(elapsed time.Duration, evidence [Proofs]Evidence) {
 			m.waited[p] = 0
 		case Passed, Needless:
 			m.age[p], m.waited[p] = 0, 0
+		case Failed:
+			m.age[p] += elapsed
+			m.waited[p] = max(m.waited[p]+elapsed, m.limits.Overdue)
 		}
 	}
 	m.calm += elapsed

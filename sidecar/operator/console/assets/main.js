@@ -9,7 +9,7 @@ import {showServices} from './services.js';
 import {showShards} from './shards.js';
 
 const page = {
-  state: null, viewer: null, trips: {}, doctor: null, services: null, capacity: null, waterfall: null, history: [],
+  state: null, viewer: null, trips: {}, links: {}, doctor: null, services: null, capacity: null, waterfall: null, history: [],
   selected: {region: null, shard: null, commit: null, list: 'newest', filter: ''},
 };
 const byId = id => document.getElementById(id);
@@ -109,6 +109,7 @@ byId('theme').addEventListener('click', () => {
 await updateState();
 poll(500, 500, updateState);
 poll(10000, 3000, async () => { page.trips = await get('round-trips').catch(() => ({})); });
+poll(5000, 3000, async () => { page.links = await get('links').catch(() => ({})); });
 poll(2000, 2000, async () => { page.services = await get('services').catch(error => ({error: error.message})); });
 poll(30000, 5000, async () => { page.capacity = await get('capacity').catch(() => ({})); });
 poll(30000, 3000, async () => {

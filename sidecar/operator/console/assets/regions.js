@@ -12,6 +12,7 @@ export function showRegions(page) {
   showTable(page);
   showActions(page);
   showMatrix(page);
+  showLinks(page);
   showWork(page);
 }
 
@@ -87,6 +88,16 @@ function showMatrix({state, trips}) {
   document.getElementById('matrix').classList.toggle('crowded', names.join('').length > 36);
   show('matrix', table(['From', ...names.map(name => `#${name}`)],
     state.regions.map(from => ({cells: [regionName(state, from.name), ...state.regions.map(to => cell(from, to))]}))));
+}
+
+function showLinks({state, links}) {
+  const leader = writer(state)?.name;
+  const trouble = link => link.drops_large_packets ? badge('bad', 'drops large packets') : link.full ? badge('warn', 'full') : null;
+  const rows = Object.entries(links).flatMap(([from, all]) => Object.entries(all)
+    .filter(([, link]) => from === leader || link.loss > 0 || trouble(link))
+    .map(([to, link]) => ({cells: [regionName(state, from), regionName(state, to), (link.bytes_per_second * 8 / 1e6).toFixed(1),
+      link.loss > 0 ? `${(100 * link.loss).toFixed(1)} %` : muted('–'), trouble(link) ?? muted(link.algorithm)]})));
+  show('links', table(['From', 'To', '#Mbit/s', '#Lost', 'State'], rows));
 }
 
 function showWork({state, viewer}) {

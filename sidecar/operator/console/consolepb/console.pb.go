@@ -275,6 +275,163 @@ func (x *RoundTripsReply) GetNanoseconds() map[string]int64 {
 	return nil
 }
 
+type LinksRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LinksRequest) Reset() {
+	*x = LinksRequest{}
+	mi := &file_console_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LinksRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LinksRequest) ProtoMessage() {}
+
+func (x *LinksRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_console_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LinksRequest.ProtoReflect.Descriptor instead.
+func (*LinksRequest) Descriptor() ([]byte, []int) {
+	return file_console_proto_rawDescGZIP(), []int{5}
+}
+
+type LinksReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Links         map[string]*Link       `protobuf:"bytes,1,rep,name=links,proto3" json:"links,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by region
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LinksReply) Reset() {
+	*x = LinksReply{}
+	mi := &file_console_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LinksReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LinksReply) ProtoMessage() {}
+
+func (x *LinksReply) ProtoReflect() protoreflect.Message {
+	mi := &file_console_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LinksReply.ProtoReflect.Descriptor instead.
+func (*LinksReply) Descriptor() ([]byte, []int) {
+	return file_console_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *LinksReply) GetLinks() map[string]*Link {
+	if x != nil {
+		return x.Links
+	}
+	return nil
+}
+
+// Link has the fields of link.State.
+type Link struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	BytesPerSecond float64                `protobuf:"fixed64,1,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
+	Loss           float64                `protobuf:"fixed64,2,opt,name=loss,proto3" json:"loss,omitempty"`
+	Full           bool                   `protobuf:"varint,3,opt,name=full,proto3" json:"full,omitempty"`
+	DropsLarge     bool                   `protobuf:"varint,4,opt,name=drops_large,json=dropsLarge,proto3" json:"drops_large,omitempty"`
+	Algorithm      string                 `protobuf:"bytes,5,opt,name=algorithm,proto3" json:"algorithm,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *Link) Reset() {
+	*x = Link{}
+	mi := &file_console_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Link) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Link) ProtoMessage() {}
+
+func (x *Link) ProtoReflect() protoreflect.Message {
+	mi := &file_console_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Link.ProtoReflect.Descriptor instead.
+func (*Link) Descriptor() ([]byte, []int) {
+	return file_console_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Link) GetBytesPerSecond() float64 {
+	if x != nil {
+		return x.BytesPerSecond
+	}
+	return 0
+}
+
+func (x *Link) GetLoss() float64 {
+	if x != nil {
+		return x.Loss
+	}
+	return 0
+}
+
+func (x *Link) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
+}
+
+func (x *Link) GetDropsLarge() bool {
+	if x != nil {
+		return x.DropsLarge
+	}
+	return false
+}
+
+func (x *Link) GetAlgorithm() string {
+	if x != nil {
+		return x.Algorithm
+	}
+	return ""
+}
+
 type CapacityRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -283,7 +440,7 @@ type CapacityRequest struct {
 
 func (x *CapacityRequest) Reset() {
 	*x = CapacityRequest{}
-	mi := &file_console_proto_msgTypes[5]
+	mi := &file_console_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -295,7 +452,7 @@ func (x *CapacityRequest) String() string {
 func (*CapacityRequest) ProtoMessage() {}
 
 func (x *CapacityRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_console_proto_msgTypes[5]
+	mi := &file_console_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -308,7 +465,7 @@ func (x *CapacityRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CapacityRequest.ProtoReflect.Descriptor instead.
 func (*CapacityRequest) Descriptor() ([]byte, []int) {
-	return file_console_proto_rawDescGZIP(), []int{5}
+	return file_console_proto_rawDescGZIP(), []int{8}
 }
 
 type CapacityReply struct {
@@ -325,7 +482,7 @@ type CapacityReply struct {
 
 func (x *CapacityReply) Reset() {
 	*x = CapacityReply{}
-	mi := &file_console_proto_msgTypes[6]
+	mi := &file_console_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -337,7 +494,7 @@ func (x *CapacityReply) String() string {
 func (*CapacityReply) ProtoMessage() {}
 
 func (x *CapacityReply) ProtoReflect() protoreflect.Message {
-	mi := &file_console_proto_msgTypes[6]
+	mi := &file_console_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -350,7 +507,7 @@ func (x *CapacityReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CapacityReply.ProtoReflect.Descriptor instead.
 func (*CapacityReply) Descriptor() ([]byte, []int) {
-	return file_console_proto_rawDescGZIP(), []int{6}
+	return file_console_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CapacityReply) GetServerDisk() *Disk {
@@ -406,7 +563,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_console_proto_msgTypes[7]
+	mi := &file_console_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -418,7 +575,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_console_proto_msgTypes[7]
+	mi := &file_console_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -431,7 +588,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_console_proto_rawDescGZIP(), []int{7}
+	return file_console_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Disk) GetFree() int64 {
@@ -471,7 +628,22 @@ const file_console_proto_rawDesc = "" +
 	"\vnanoseconds\x18\x01 \x03(\v21.quorate.console.RoundTripsReply.NanosecondsEntryR\vnanoseconds\x1a>\n" +
 	"\x10NanosecondsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x11\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x0e\n" +
+	"\fLinksRequest\"\x9b\x01\n" +
+	"\n" +
+	"LinksReply\x12<\n" +
+	"\x05links\x18\x01 \x03(\v2&.quorate.console.LinksReply.LinksEntryR\x05links\x1aO\n" +
+	"\n" +
+	"LinksEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.quorate.console.LinkR\x05value:\x028\x01\"\x97\x01\n" +
+	"\x04Link\x12(\n" +
+	"\x10bytes_per_second\x18\x01 \x01(\x01R\x0ebytesPerSecond\x12\x12\n" +
+	"\x04loss\x18\x02 \x01(\x01R\x04loss\x12\x12\n" +
+	"\x04full\x18\x03 \x01(\bR\x04full\x12\x1f\n" +
+	"\vdrops_large\x18\x04 \x01(\bR\n" +
+	"dropsLarge\x12\x1c\n" +
+	"\talgorithm\x18\x05 \x01(\tR\talgorithm\"\x11\n" +
 	"\x0fCapacityRequest\"\x85\x02\n" +
 	"\rCapacityReply\x126\n" +
 	"\vserver_disk\x18\x01 \x01(\v2\x15.quorate.console.DiskR\n" +
@@ -483,11 +655,12 @@ const file_console_proto_rawDesc = "" +
 	"\aunknown\x18\x06 \x03(\tR\aunknown\".\n" +
 	"\x04Disk\x12\x12\n" +
 	"\x04free\x18\x01 \x01(\x03R\x04free\x12\x12\n" +
-	"\x04size\x18\x02 \x01(\x03R\x04size2\xf9\x01\n" +
+	"\x04size\x18\x02 \x01(\x03R\x04size2\xbe\x02\n" +
 	"\aConsole\x12L\n" +
 	"\bActivity\x12 .quorate.console.ActivityRequest\x1a\x1e.quorate.console.ActivityReply\x12R\n" +
 	"\n" +
-	"RoundTrips\x12\".quorate.console.RoundTripsRequest\x1a .quorate.console.RoundTripsReply\x12L\n" +
+	"RoundTrips\x12\".quorate.console.RoundTripsRequest\x1a .quorate.console.RoundTripsReply\x12C\n" +
+	"\x05Links\x12\x1d.quorate.console.LinksRequest\x1a\x1b.quorate.console.LinksReply\x12L\n" +
 	"\bCapacity\x12 .quorate.console.CapacityRequest\x1a\x1e.quorate.console.CapacityReplyB,Z*quorate/sidecar/operator/console/consolepbb\x06proto3"
 
 var (
@@ -502,35 +675,43 @@ func file_console_proto_rawDescGZIP() []byte {
 	return file_console_proto_rawDescData
 }
 
-var file_console_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_console_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_console_proto_goTypes = []any{
 	(*ActivityRequest)(nil),   // 0: quorate.console.ActivityRequest
 	(*ActivityReply)(nil),     // 1: quorate.console.ActivityReply
 	(*Commit)(nil),            // 2: quorate.console.Commit
 	(*RoundTripsRequest)(nil), // 3: quorate.console.RoundTripsRequest
 	(*RoundTripsReply)(nil),   // 4: quorate.console.RoundTripsReply
-	(*CapacityRequest)(nil),   // 5: quorate.console.CapacityRequest
-	(*CapacityReply)(nil),     // 6: quorate.console.CapacityReply
-	(*Disk)(nil),              // 7: quorate.console.Disk
-	nil,                       // 8: quorate.console.RoundTripsReply.NanosecondsEntry
+	(*LinksRequest)(nil),      // 5: quorate.console.LinksRequest
+	(*LinksReply)(nil),        // 6: quorate.console.LinksReply
+	(*Link)(nil),              // 7: quorate.console.Link
+	(*CapacityRequest)(nil),   // 8: quorate.console.CapacityRequest
+	(*CapacityReply)(nil),     // 9: quorate.console.CapacityReply
+	(*Disk)(nil),              // 10: quorate.console.Disk
+	nil,                       // 11: quorate.console.RoundTripsReply.NanosecondsEntry
+	nil,                       // 12: quorate.console.LinksReply.LinksEntry
 }
 var file_console_proto_depIdxs = []int32{
-	2, // 0: quorate.console.ActivityReply.newest:type_name -> quorate.console.Commit
-	2, // 1: quorate.console.ActivityReply.slowest:type_name -> quorate.console.Commit
-	8, // 2: quorate.console.RoundTripsReply.nanoseconds:type_name -> quorate.console.RoundTripsReply.NanosecondsEntry
-	7, // 3: quorate.console.CapacityReply.server_disk:type_name -> quorate.console.Disk
-	7, // 4: quorate.console.CapacityReply.log_disk:type_name -> quorate.console.Disk
-	0, // 5: quorate.console.Console.Activity:input_type -> quorate.console.ActivityRequest
-	3, // 6: quorate.console.Console.RoundTrips:input_type -> quorate.console.RoundTripsRequest
-	5, // 7: quorate.console.Console.Capacity:input_type -> quorate.console.CapacityRequest
-	1, // 8: quorate.console.Console.Activity:output_type -> quorate.console.ActivityReply
-	4, // 9: quorate.console.Console.RoundTrips:output_type -> quorate.console.RoundTripsReply
-	6, // 10: quorate.console.Console.Capacity:output_type -> quorate.console.CapacityReply
-	8, // [8:11] is the sub-list for method output_type
-	5, // [5:8] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	2,  // 0: quorate.console.ActivityReply.newest:type_name -> quorate.console.Commit
+	2,  // 1: quorate.console.ActivityReply.slowest:type_name -> quorate.console.Commit
+	11, // 2: quorate.console.RoundTripsReply.nanoseconds:type_name -> quorate.console.RoundTripsReply.NanosecondsEntry
+	12, // 3: quorate.console.LinksReply.links:type_name -> quorate.console.LinksReply.LinksEntry
+	10, // 4: quorate.console.CapacityReply.server_disk:type_name -> quorate.console.Disk
+	10, // 5: quorate.console.CapacityReply.log_disk:type_name -> quorate.console.Disk
+	7,  // 6: quorate.console.LinksReply.LinksEntry.value:type_name -> quorate.console.Link
+	0,  // 7: quorate.console.Console.Activity:input_type -> quorate.console.ActivityRequest
+	3,  // 8: quorate.console.Console.RoundTrips:input_type -> quorate.console.RoundTripsRequest
+	5,  // 9: quorate.console.Console.Links:input_type -> quorate.console.LinksRequest
+	8,  // 10: quorate.console.Console.Capacity:input_type -> quorate.console.CapacityRequest
+	1,  // 11: quorate.console.Console.Activity:output_type -> quorate.console.ActivityReply
+	4,  // 12: quorate.console.Console.RoundTrips:output_type -> quorate.console.RoundTripsReply
+	6,  // 13: quorate.console.Console.Links:output_type -> quorate.console.LinksReply
+	9,  // 14: quorate.console.Console.Capacity:output_type -> quorate.console.CapacityReply
+	11, // [11:15] is the sub-list for method output_type
+	7,  // [7:11] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_console_proto_init() }
@@ -544,7 +725,7 @@ func file_console_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_console_proto_rawDesc), len(file_console_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

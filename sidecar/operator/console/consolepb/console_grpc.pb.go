@@ -23,6 +23,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	Console_Activity_FullMethodName   = "/quorate.console.Console/Activity"
 	Console_RoundTrips_FullMethodName = "/quorate.console.Console/RoundTrips"
+	Console_Links_FullMethodName      = "/quorate.console.Console/Links"
 	Console_Capacity_FullMethodName   = "/quorate.console.Console/Capacity"
 )
 
@@ -34,6 +35,8 @@ type ConsoleClient interface {
 	Activity(ctx context.Context, in *ActivityRequest, opts ...grpc.CallOption) (*ActivityReply, error)
 	// RoundTrips measures the round trip from this region to each other one.
 	RoundTrips(ctx context.Context, in *RoundTripsRequest, opts ...grpc.CallOption) (*RoundTripsReply, error)
+	// Links reports what the kernel knows of the links from this region to the others.
+	Links(ctx context.Context, in *LinksRequest, opts ...grpc.CallOption) (*LinksReply, error)
 	// Capacity reports what can run out in this region.
 	Capacity(ctx context.Context, in *CapacityRequest, opts ...grpc.CallOption) (*CapacityReply, error)
 }
@@ -66,6 +69,16 @@ func (c *consoleClient) RoundTrips(ctx context.Context, in *RoundTripsRequest, o
 	return out, nil
 }
 
+func (c *consoleClient) Links(ctx context.Context, in *LinksRequest, opts ...grpc.CallOption) (*LinksReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(LinksReply)
+	err := c.cc.Invoke(ctx, Console_Links_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *consoleClient) Capacity(ctx context.Context, in *CapacityRequest, opts ...grpc.CallOption) (*CapacityReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CapacityReply)
@@ -84,6 +97,8 @@ type ConsoleServer interface {
 	Activity(context.Context, *ActivityRequest) (*ActivityReply, error)
 	// RoundTrips measures the round trip from this region to each other one.
 	RoundTrips(context.Context, *RoundTripsRequest) (*RoundTripsReply, error)
+	// Links reports what the kernel knows of the links from this region to the others.
+	Links(context.Context, *LinksRequest) (*LinksReply, error)
 	// Capacity reports what can run out in this region.
 	Capacity(context.Context, *CapacityRequest) (*CapacityReply, error)
 	mustEmbedUnimplementedConsoleServer()
@@ -101,6 +116,9 @@ func (UnimplementedConsoleServer) Activity(context.Context, *ActivityRequest) (*
 }
 func (UnimplementedConsoleServer) RoundTrips(context.Context, *RoundTripsRequest) (*RoundTripsReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method RoundTrips not implemented")
+}
+func (UnimplementedConsoleServer) Links(context.Context, *LinksRequest) (*LinksReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Links not implemented")
 }
 func (UnimplementedConsoleServer) Capacity(context.Context, *CapacityRequest) (*CapacityReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Capacity not implemented")
@@ -162,6 +180,24 @@ func _Console_RoundTrips_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Console_Links_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(LinksRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ConsoleServer).Links(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Console_Links_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ConsoleServer).Links(ctx, req.(*LinksRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Console_Capacity_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(CapacityRequest)
 	if err := dec(in); err != nil {
@@ -194,6 +230,10 @@ var Console_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RoundTrips",
 			Handler:    _Console_RoundTrips_Handler,
+		},
+		{
+			MethodName: "Links",
+			Handler:    _Console_Links_Handler,
 		},
 		{
 			MethodName: "Capacity",

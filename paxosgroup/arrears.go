@@ -1,0 +1,85 @@
+package paxosgroup
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// A follower on a narrow link may lack entries that were chosen a minute ago. It cannot know their age, because they have
+// not arrived. So the leader's heartbeats tell it. Only reports of lag depend on this.
+
+// Arrears says how far behind a replica's log is. It holds while the replica lacks Slot.
+type Arrears struct {
+	Slot  Slot    // was chosen at least arrearsMin ago; 0: no leader has reported arrears
+	Since Instant // when the oldest missing slot was chosen
+}
+
+const (
+	arrearsMin = time.Second // anything younger is on its way
+
+	choiceStep      = 250 * time.Millisecond
+	choicePrecision = 8   // a time may be too early by this part of its age
+	choicesMax      = 512 // enough for years at that precision
+)
+
+// choices remembers when this replica learned that slots were chosen.
+type choices []choice
+
+// choice covers the slots after those of the one before, up to last.
+type choice struct {
+	last Slot
+	at   Instant // of the first of them
+}
+
+func (c *choices) add(s Slot, now Instant) {
+	if n := len(*c); n > 0 && now.Sub((*c)[n-1].at) < choiceStep {
+		(*c)[n-1].last = s
+		return
+	}
+	if len(*c) >= choicesMax {
+		c.thin(now)
+	}
+	*c = append(*c, choice{s, now})
+}
+
+// thin joins neighbours that are close to each other for their age.
+func (c *choices) thin(now Instant) {
+	all := *c
+	kept := all[:1]
+	for i, x := range all[1:] {
+		if end := &kept[len(kept)-1]; i+2 < len(all) && all[i+2].at.Sub(end.at) <= now.Sub(all[i+2].at)/choicePrecision {
+			end.last = x.last
+		} else {
+			kept = append(kept, x)
+		}
+	}
+	*c = kept
+}
+
+// behind returns what a replica is told whose chosen prefix ends at a slot: the newest slot that is old enough to be
+// overdue, and the age of the first one that it lacks. Both are zero if it lacks nothing overdue.
+func (c choices) behind(prefix Slot, now Instant) (overdue Slot, age time.Duration) {
+	first, _ := slices.BinarySearchFunc(c, prefix+1, func(x choice, s Slot) int { return cmp.Compare(x.last, s) })
+	for i := len(c) - 1; i >= first; i-- {
+		if now.Sub(c[i].at) >= arrearsMin+choiceStep {
+			return c[i].last, now.Sub(c[first].at)
+		}
+	}
+	return 0, 0
+}
+
+// arrearsOf returns what a heartbeat tells p. Until p has answered this leader, only what was chosen since counts.
+func (r *Replica) arrearsOf(p *peer) (overdue Slot, age time.Duration) {
+	if p.lastHeard < r.lead.since {
+		return r.choices.behind(max(p.chosen, p.acked), r.now)
+	}
+	return r.choices.behind(p.chosen, r.now)
+}
+
+// noteArrears takes what a heartbeat says about them.
+func (r *Replica) noteArrears(m Message) {
+	if m.Overdue > r.chosen && m.Lacks > 0 {
+		r.arrears = Arrears{Slot: m.Overdue, Since: r.now.Add(-m.Lacks)}
+	}
+}

@@ -1,0 +1,2 @@
+// Package linkspb is generated from links.proto.
+package linkspb

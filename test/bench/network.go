@@ -1,0 +1,172 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/deploy/sandbox"
+	"quorate/test/packets"
+)
+
+// uploadGrace is what an upload and a pause may take beyond their share of the peer's time.
+const uploadGrace = 500 * time.Millisecond
+
+// linked is a contender with three regions, whose packets cross a network of their own.
+type linked struct {
+	network *packets.Network
+	dsn     string
+	settle  func(context.Context) error
+}
+
+// network measures uploads and small commits on narrow and on lossy links, beside physical standbys with the same
+// algorithm of congestion control.
+func (b *bench) network(ctx context.Context) error {
+	algorithms := []string{"bbr", "cubic"}
+	if b.short {
+		algorithms = algorithms[:1]
+	}
+	for _, algorithm := range algorithms {
+		if err := b.networkUnder(ctx, algorithm); err != nil {
+			return fmt.Errorf("%s: %w", algorithm, err)
+		}
+	}
+	return nil
+}
+
+func (b *bench) networkUnder(ctx context.Context, algorithm string) error {
+	var both [2]linked // Quorate, and its peer
+	for i := range both {
+		network, err := packets.New(1, "lock "+algorithm)
+		if err != nil {
+			return err
+		}
+		defer network.Close()
+		both[i].network = network
+	}
+	dir := filepath.Join(b.dir, "network-"+algorithm)
+	o := quorateOptions(dir, sandbox.WANNone, 3)
+	o.Settings["peer_compression"] = "on" // as between machines
+	c, err := b.startQuorateAs(ctx, o)
+	if err != nil {
+		return err
+	}
+	defer c.stop()
+	d, err := sandbox.Load(dir)
+	if err == nil {
+		err = both[0].network.Join(d)
+	}
+	if err != nil {
+		return err
+	}
+	q, err := startQuorumCommit(ctx, dir, b.pgBin, sandbox.WANNone, 0, 3)
+	if err != nil {
+		return err
+	}
+	defer q.stop()
+	for i, r := range q.relays {
+		if err := both[1].network.Route("r"+strconv.Itoa(i+2), first, int(netip.MustParseAddrPort(r.Addr()).Port()), q.primary.Port); err != nil {
+			return err
+		}
+		r.Reset()
+	}
+	if err := errors.Join(c.leadFirst(ctx), exec1(ctx, q.dsn(), "ALTER SYSTEM SET wal_compression = on"), exec1(ctx, q.dsn(), "SELECT pg_reload_conf()")); err != nil {
+		return err
+	}
+	both[0].dsn, both[0].settle, both[1].dsn, both[1].settle = c.dsn(), c.settle, q.dsn(), q.settle
+	for _, one := range both {
+		if err := exec1(ctx, one.dsn, insertTable+"; CREATE TABLE files (id bigserial PRIMARY KEY, body bytea); CREATE TABLE small (n int)"); err != nil {
+			return err
+		}
+		one.network.SpreadThree()
+	}
+	for _, l := range []struct {
+		name      string
+		link      packets.Link
+		megabytes int
+	}{
+		{"20mbit", packets.Link{Mbit: 20}, 10}, {"100mbit", packets.Link{Mbit: 100}, 40},
+		{"loss0.1", packets.Link{Mbit: 1000, Loss: 0.001}, 10}, {"loss0.5", packets.Link{Mbit: 1000, Loss: 0.005}, 10},
+	} {
+		if err := b.onLink(ctx, both, "network_"+algorithm+"_"+l.name, l.link, l.megabytes); err != nil {
+			return fmt.Errorf("%s: %w", l.name, err)
+		}
+	}
+	return nil
+}
+
+// onLink reports the medians of several turns, because losses are random.
+func (b *bench) onLink(ctx context.Context, both [2]linked, name string, link packets.Link, megabytes int) error {
+	rounds, seconds := 5, 10
+	if b.short {
+		rounds, seconds = 1, 4
+	}
+	var uploads, pauses, rates, tails [2][]float64
+	for range rounds {
+		for i, one := range both {
+			one.network.Shape(link)
+			took, pause, err := uploadBesideCommits(ctx, one.dsn, megabytes)
+			if err == nil {
+				err = one.settle(ctx)
+			}
+			if err != nil {
+				return err
+			}
+			full, err := b.pgbench(ctx, one.dsn, insert, 48, seconds)
+			if err != nil {
+				return err
+			}
+			paced, err := b.pgbenchAfter(ctx, one.dsn, insert, 16, 0, seconds, "--rate", "100")
+			if err == nil {
+				err = one.settle(ctx)
+			}
+			if err != nil {
+				return err
+			}
+			uploads[i], pauses[i] = append(uploads[i], took.Seconds()), append(pauses[i], pause.Seconds())
+			rates[i], tails[i] = append(rates[i], full.perSecond), append(tails[i], millis(percentile(paced.latencies, 0.99)))
+		}
+	}
+	add := func(what string, v [2][]float64, target, unit string) {
+		b.report.add(figure{name: name + "_" + what, quorate: median(v[0]), peer: median(v[1]), target: target, unit: unit, peerIs: "two physical standbys, ANY 1"})
+	}
+	withGrace := func(peer []float64) string { return fmt.Sprintf("<=%.2f", 1.3+uploadGrace.Seconds()/median(peer)) }
+	add("upload", uploads, withGrace(uploads[1]), "s")
+	add("pause", pauses, withGrace(pauses[1]), "s")
+	add("rate", rates, ">=0.95", "tps")
+	add("p99", tails, "<=1.15", "ms")
+	return nil
+}
+
+// uploadBesideCommits returns the time of one transaction with values of 1 MB, and the longest commit of another client meanwhile.
+func uploadBesideCommits(ctx context.Context, dsn string, megabytes int) (took, pause time.Duration, _ error) {
+	small, err := pgx.Connect(ctx, dsn)
+	if err != nil {
+		return 0, 0, err
+	}
+	defer small.Close(context.WithoutCancel(ctx))
+	uploaded, began := make(chan error, 1), time.Now()
+	go func() {
+		err := exec1(ctx, dsn, packets.Upload(megabytes, 1000))
+		took = time.Since(began)
+		uploaded <- err
+	}()
+	for {
+		sent := time.Now()
+		if _, err := small.Exec(ctx, "INSERT INTO small VALUES (1)"); err != nil {
+			return 0, 0, errors.Join(err, <-uploaded)
+		}
+		pause = max(pause, time.Since(sent))
+		select {
+		case err := <-uploaded:
+			return took, pause, err
+		case <-time.After(100 * time.Millisecond):
+		}
+	}
+}

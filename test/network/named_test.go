@@ -1,0 +1,83 @@
+package network
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/test/cluster"
+	"quorate/test/packets"
+)
+
+func TestFollowerBehindANarrowLink(t *testing.T) {
+	onlyWithAll(t)
+	s := start(t, "cubic", cluster.Options{})
+	conn, files := s.client("r1"), 0
+	s.Shape(packets.Link{Mbit: 2}, "r3")
+	for range 20 {
+		s.upload(conn, 10, 100)
+		files += 10
+	}
+	time.Sleep(20 * time.Second) // the link needs 90 s
+
+	var has int
+	var inSQL float64
+	if err := s.Connect("r3").QueryRow(t.Context(), "SELECT (SELECT count(*) FROM files), lag_seconds FROM quorate.status").Scan(&has, &inSQL); err != nil || has == files {
+		t.Fatalf("r3 has %d files of %d: %v", has, files, err)
+	}
+	if inMetric := s.metric("r3", "quorate_replay_lag_seconds"); min(inSQL, inMetric) < 18 || max(inSQL, inMetric) > 90 {
+		t.Errorf("r3 lacks commits that are 20 s old, and its lag is %.1f s in SQL and %.1f s in its metric", inSQL, inMetric)
+	}
+	s.awaitHealth("r3", "the log has not arrived")
+	s.awaitHealth("r1", "the link to region r3 is full")
+	if full := s.metric("r1", `quorate_link_full{peer_region="r2"}`); full != 0 {
+		t.Error("the link to r2 counts as full too")
+	}
+
+	// A read that allows a lag of 5 s either sees all files, or is refused.
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	reader, err := pgx.Connect(ctx, s.GatewayAt("r3", "gateway_read", "bounded:5s"))
+	if err == nil {
+		defer reader.Close(ctx)
+		err = reader.QueryRow(ctx, "SELECT count(*) FROM files").Scan(&has)
+	}
+	if t.Logf("the bounded read: %d files, %v", has, err); err == nil && has != files {
+		t.Error("it has missed commits that are 20 s old")
+	}
+
+	s.Shape(packets.Link{})
+	s.AwaitEqual()
+	s.Eventually(time.Minute, "no lag", func(context.Context) error {
+		if lag := s.metric("r3", "quorate_replay_lag_seconds"); lag > 1 {
+			return fmt.Errorf("%.1f s", lag)
+		}
+		return nil
+	})
+}
+
+func TestLossIsNamed(t *testing.T) {
+	onlyWithAll(t)
+	for congestion, advice := range map[string]string{"bbr": "ss -tin", "lock cubic": "modprobe tcp_bbr"} {
+		t.Run(congestion, func(t *testing.T) {
+			s := start(t, congestion, cluster.Options{SteadyLeader: true})
+			s.writeSmall("r1")
+			s.Shape(packets.Link{Loss: 0.05}, "r1", "r2")
+			s.awaitHealth("r1", "the link to region r2 loses")
+			s.Eventually(time.Minute, "a finding", func(context.Context) error {
+				said, _ := s.Paxosctl("doctor") // it fails, because it has findings
+				if !strings.Contains(said, "the link to region r2 loses") || !strings.Contains(said, advice) || strings.Contains(said, "link to region r3") {
+					return fmt.Errorf("doctor says %s", said)
+				}
+				return nil
+			})
+			if s.metric("r1", `quorate_link_retransmitted_segments_total{peer_region="r2"}`) == 0 {
+				t.Error("the metric has no retransmission")
+			}
+		})
+	}
+}

@@ -1,0 +1,93 @@
+package network
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"quorate/test/cluster"
+	"quorate/test/packets"
+)
+
+// judgeEqualLinks has an upload cross links that are all alike, beside small commits from another region.
+func (s *scene) judgeEqualLinks(link packets.Link, rows, kilobytes int) {
+	s.t.Helper()
+	before, conn, stop := s.ballot(), s.client("r1"), s.writeSmall("r2")
+	s.Shape(link)
+	s.upload(conn, rows, kilobytes)
+	if err := stop(); err != nil {
+		s.t.Errorf("a small commit beside the upload: %v", err)
+	}
+	s.AwaitEqual()
+	s.Shape(packets.Link{})
+	if after := s.ballot(); after != before {
+		s.t.Errorf("the ballot went from %s to %s", before, after)
+	}
+}
+
+// The file needs longer than a leader may wait for a confirmation.
+func TestLargeFileOnNarrowLinks(t *testing.T) {
+	const kilobytes = 30_000
+	s := start(t, "cubic", cluster.Options{SteadyLeader: true})
+	before := map[string]int64{"r2": s.Network.Carried("r1", "r2"), "r3": s.Network.Carried("r1", "r3") + s.Network.Carried("r2", "r3")}
+	s.judgeEqualLinks(packets.Link{Mbit: 20}, 1, kilobytes)
+	for region, carried := range map[string]int64{"r2": s.Network.Carried("r1", "r2"), "r3": s.Network.Carried("r1", "r3") + s.Network.Carried("r2", "r3")} {
+		times := float64(carried-before[region]) / (kilobytes << 10)
+		if t.Logf("%s got %.2f times the file", region, times); times > 1.3 {
+			t.Errorf("that is more than 1.3")
+		}
+	}
+}
+
+// Each upload keeps its links busy for 12 to 20 s.
+func TestDrawnLinks(t *testing.T) {
+	onlyWithAll(t)
+	for i, congestion := range []string{"cubic", "lock cubic"} {
+		t.Run(congestion, func(t *testing.T) {
+			s, random := start(t, congestion, cluster.Options{}), rand.New(rand.NewPCG(*seed, uint64(i)))
+			for _, mbit := range []float64{2, 5, 30} {
+				link := packets.Link{Mbit: mbit, Loss: []float64{0, 0.001, 0.005}[random.IntN(3)], Queue: time.Duration(20+random.IntN(200)) * time.Millisecond}
+				if congestion == "lock cubic" && link.Loss > 0 {
+					mbit = min(mbit, 3) // about what cubic makes of it
+				}
+				rows := []int{1, 10, 500}[random.IntN(3)]
+				kilobytes := max(1, int(mbit*110*float64(12+random.IntN(8)))/rows)
+				t.Logf("-network.seed=%d: %+v", *seed, link)
+				s.judgeEqualLinks(link, rows, kilobytes)
+			}
+		})
+	}
+}
+
+func TestLeaderWithBadLinksGivesWay(t *testing.T) {
+	onlyWithAll(t)
+	s := start(t, "cubic", cluster.Options{AllowCopies: true})
+	for _, link := range []packets.Link{{Mbit: 2}, {Mbit: 0.1}, {MTU: 1400}} {
+		t.Run(fmt.Sprintf("%v Mbit, MTU %d", link.Mbit, link.MTU), func(t *testing.T) {
+			bad := s.Leader()
+			conn, uploaded := s.client(bad), make(chan error, 1)
+			s.Shape(link, bad)
+			began := time.Now()
+			go func() { uploaded <- upload(t.Context(), conn, 1, 20_000) }()
+			next := s.Leader(s.Others(bad)...)
+			took := time.Since(began)
+			if t.Logf("%s leads after %v", next, took.Round(100*time.Millisecond)); took > 15*time.Second {
+				t.Error("that is longer than stall_timeout")
+			}
+			s.Exec(next, "INSERT INTO small DEFAULT VALUES")
+			if link.MTU != 0 {
+				s.awaitHealth(next, "the link to region "+bad+" drops large packets")
+				time.Sleep(15 * time.Second) // a proof would be overdue by now
+				if said, _ := s.Paxosctl("doctor"); strings.Contains(said, "its PostgreSQL") { // it fails, because it has findings
+					t.Errorf("doctor blames PostgreSQL: %s", said)
+				}
+			}
+			s.Shape(packets.Link{})
+			t.Logf("the upload: %v", <-uploaded)
+			s.AwaitEqual()
+			time.Sleep(30 * time.Second) // for so long a region that was late takes over from nobody
+		})
+	}
+}
