@@ -47,6 +47,7 @@ func damaged(format string, args ...any) error {
 type Archive struct {
 	store     store.Store
 	clusterID string
+	former    []string // see Continuing
 	keys      Keys
 	now       func() time.Time
 }

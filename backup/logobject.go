@@ -24,7 +24,8 @@ type LogObject struct {
 	Complete time.Time
 	Pieces   []Piece // one for each log, also if it has no new entry
 
-	hash string
+	hash      string
+	continues []string // see Archive.Continuing
 }
 
 type logHeader struct {
@@ -121,7 +122,8 @@ func (o *LogObject) checkPieces() error {
 
 func (a *Archive) logObjectOf(h *header, bytes int64) LogObject {
 	o := LogObject{
-		Bytes: bytes, Writer: Writer{h.Cluster, h.Region}, Written: h.Written, Encrypted: h.Body.Encrypted,
+		continues: h.Continues,
+		Bytes:     bytes, Writer: Writer{h.Cluster, h.Region}, Written: h.Written, Encrypted: h.Body.Encrypted,
 		Complete: h.Log.Complete, Pieces: h.Log.Pieces, hash: h.hash,
 	}
 	o.Name = fmt.Sprintf("%s/log/%020d-%s-%s", a.clusterID, o.End().position(), h.Written.UTC().Format(nameTime), h.hash)

@@ -36,6 +36,7 @@ type header struct {
 	Region    string    `json:"region,omitempty"`
 	Written   time.Time `json:"written"`
 	Body      Body      `json:"body,omitzero"`
+	Continues []string  `json:"continues,omitempty"` // see Archive.Continuing
 
 	Log      *logHeader    `json:"log,omitempty"`
 	Image    *imageHeader  `json:"image,omitempty"`
@@ -49,6 +50,7 @@ type header struct {
 // seal returns an object with a header and, unless raw is nil, a body. It fills in the header.
 func (a *Archive) seal(h *header, by Writer, raw []byte) ([]byte, error) {
 	h.ClusterID, h.Cluster, h.Region, h.Written = a.clusterID, by.Cluster, by.Region, a.now().UTC().Truncate(time.Microsecond)
+	h.Continues = a.former
 	if len(raw) > bodyBytesMax {
 		return nil, fmt.Errorf("an object of %d bytes is too large", len(raw))
 	}

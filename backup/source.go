@@ -87,6 +87,11 @@ func (s Source) Open(ctx context.Context) (*Archive, error) {
 	case slices.Contains(ids, s.ClusterID):
 		return New(st, s.ClusterID, keys), nil
 	}
+	if s.ClusterID == "" {
+		if present := presentOf(ctx, st, ids, keys); present != nil {
+			return present, nil
+		}
+	}
 	for i, id := range ids {
 		if head, _, err := New(st, id, keys).Head(ctx); err == nil && head != nil {
 			ids[i] = fmt.Sprintf("%s (%s, last written %s)", id, head.Cluster, FormatTime(head.Written))

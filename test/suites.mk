@@ -177,7 +177,7 @@ step-upgrades:
 step-many-groups:
 	@$(GO_TEST) -timeout 15m -run '^TestManyGroups$$' ./paxosgroup/runner -groups 1000
 step-speed:
-	@$(GO_TEST) -timeout 2h -parallel 1 ./test/cluster -speed
+	@$(GO_TEST) -timeout 2h -parallel 1 ./test/cluster -speed -mistakes.all
 step-chaos:
 	@$(GO_TEST) -timeout 2h ./test/chaos -chaos.release
 step-network:

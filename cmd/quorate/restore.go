@@ -1,9 +1,11 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -41,7 +43,34 @@ func (a *archiveFlags) open(cmd *cobra.Command) (cfg restore.Config, err error) 
 	if cfg.Archive, err = a.source.Open(cmd.Context()); errors.Is(err, backup.ErrNoRoots) {
 		err = &usageError{err}
 	}
+	if err != nil {
+		return cfg, err
+	}
+	if a.source.ClusterID == "" && cfg.Target != (restore.Target{}) && cfg.Target.Kind != restore.Latest {
+		if cfg.Archive, err = reaching(cmd.Context(), cfg.Archive, cfg.Target); err != nil {
+			return cfg, err
+		}
+	}
+	later, err := cfg.Archive.ContinuedBy(cmd.Context())
+	if len(later) > 0 {
+		warn(cmd.ErrOrStderr(), []string{fmt.Sprintf("the archive of cluster id %s ends at an adoption, and the cluster went on: its later commits are in the archive of --cluster-id %s",
+			cfg.Archive.ClusterID(), strings.Join(later, " or "))})
+	}
 	return cfg, err
+}
+
+// reaching returns the present archive, unless only one from before an adoption reaches the target.
+func reaching(ctx context.Context, present *backup.Archive, target restore.Target) (*backup.Archive, error) {
+	former, err := present.Former(ctx)
+	if err != nil || len(former) == 0 {
+		return present, err
+	}
+	for _, archive := range slices.Insert(former, 0, present) {
+		if _, err := restore.Choose(ctx, archive, target); err == nil {
+			return archive, nil
+		}
+	}
+	return present, ctx.Err() // the restore says why it fails
 }
 
 // targetFlags name the state to restore.

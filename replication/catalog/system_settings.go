@@ -12,10 +12,17 @@ import (
 
 // alterSystem changes a setting with ALTER SYSTEM, and records that.
 func alterSystem(ctx context.Context, conn *pgx.Conn, name, value string) error {
+	if err := noteSystemSetting(ctx, conn, name); err != nil {
+		return err
+	}
+	return alterSystemUnrecorded(ctx, conn, name, value)
+}
+
+func noteSystemSetting(ctx context.Context, conn *pgx.Conn, name string) error {
 	if err := commitLocally(ctx, conn, "INSERT INTO quorate.system_setting VALUES ($1) ON CONFLICT DO NOTHING", name); err != nil {
 		return fmt.Errorf("note the setting of %s: %w", name, err)
 	}
-	return alterSystemUnrecorded(ctx, conn, name, value)
+	return nil
 }
 
 func alterSystemUnrecorded(ctx context.Context, conn *pgx.Conn, name, value string) error {
@@ -32,6 +39,15 @@ func resetSystem(ctx context.Context, conn *pgx.Conn, name string) error {
 	if err := reload(ctx, conn); err != nil {
 		return err
 	}
+	if name == readOnlyDefault {
+		if err := storeOverride(ctx, conn, ""); err != nil {
+			return err
+		}
+	}
+	return forgetSystemSetting(ctx, conn, name)
+}
+
+func forgetSystemSetting(ctx context.Context, conn *pgx.Conn, name string) error {
 	if err := commitLocally(ctx, conn, "DELETE FROM quorate.system_setting WHERE name = $1", name); err != nil {
 		return fmt.Errorf("forget the setting of %s: %w", name, err)
 	}

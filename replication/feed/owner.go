@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -29,10 +30,10 @@ func clusterIDOf(stream jetstream.StreamConfig) string {
 // checkOwner returns an error unless the stream holds this cluster's changes.
 func (p *Publisher) checkOwner(ctx context.Context, stream jetstream.Stream) error {
 	info := stream.CachedInfo()
-	switch id := clusterIDOf(info.Config); id {
-	case p.cfg.ClusterID:
+	switch id := clusterIDOf(info.Config); {
+	case id == p.cfg.ClusterID || slices.Contains(p.cfg.ContinuedIDs, id):
 		return nil
-	case "":
+	case id == "":
 		if err := p.matchLog(ctx, stream); err != nil {
 			return fmt.Errorf("stream %s names no cluster id, and %w; if it is this cluster's, end its description with %q; otherwise delete it",
 				info.Config.Name, err, describedClusterID+p.cfg.ClusterID)

@@ -34,9 +34,11 @@ type Config struct {
 	ClusterID string // distinguishes it from other clusters with that name
 	// FormerIDs are those that the cluster had before recoveries. Their streams are replaced.
 	FormerIDs []string
-	Shard     string
-	Group     uint32
-	Source    Source
+	// ContinuedIDs are those of them whose streams hold nothing that was lost, and stay.
+	ContinuedIDs []string
+	Shard        string
+	Group        uint32
+	Source       Source
 
 	// Either Server, the embedded one, or URL, one or more servers of an external
 	// cluster, separated by commas.
@@ -447,7 +449,7 @@ func (r *run) reportGap(ctx context.Context, from, base uint64) (next uint64, er
 		return 0, err
 	}
 	r.publisher.update(func(s *Status) { s.Gaps++ })
-	r.publisher.cfg.Logger.Error("change feed has a gap: the log was truncated before it was published; consumers must reload their copy",
+	r.publisher.cfg.Logger.Error("change feed has a gap: the log was truncated before it was published, or the cluster was recovered; consumers must reload their copy",
 		"from_slot", from, "to_slot", base)
 	return base + 1, nil
 }

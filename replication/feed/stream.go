@@ -49,7 +49,7 @@ func (p *Publisher) openStream(ctx context.Context, js jetstream.JetStream) (jet
 	if err != nil {
 		return nil, fmt.Errorf("look up stream %s (JetStream may have no leader): %w", name, err)
 	}
-	if slices.Contains(p.cfg.FormerIDs, clusterIDOf(stream.CachedInfo().Config)) { // it may hold commits that were lost
+	if id := clusterIDOf(stream.CachedInfo().Config); slices.Contains(p.cfg.FormerIDs, id) && !slices.Contains(p.cfg.ContinuedIDs, id) { // it may hold commits that were lost
 		if err := js.DeleteStream(once, name); err != nil {
 			return nil, fmt.Errorf("delete stream %s, which is from before a recovery: %w", name, err)
 		}
@@ -110,7 +110,7 @@ func (p *Publisher) updateStream(ctx context.Context, js jetstream.JetStream, st
 			want.MaxBytes = have.MaxBytes
 		}
 	}
-	for have.MaxBytes != want.MaxBytes || have.Replicas != want.Replicas || have.Duplicates != want.Duplicates || have.MaxAge != 0 || clusterIDOf(have) == "" {
+	for have.MaxBytes != want.MaxBytes || have.Replicas != want.Replicas || have.Duplicates != want.Duplicates || have.MaxAge != 0 || clusterIDOf(have) != p.cfg.ClusterID {
 		once, cancel := p.call(ctx)
 		updated, err := js.UpdateStream(once, want)
 		cancel()

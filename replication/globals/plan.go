@@ -374,13 +374,17 @@ func (p *planner) grantedBy(m *Membership) string {
 	return " GRANTED BY " + quote(*m.Grantor)
 }
 
+// ReadOnlyOverride begins the stored setting with which the sidecar gives all roles a default on its own server.
+// PostgreSQL reads the name in any case of letters, and ALTER ROLE stores it in lower case. So no client's setting begins like this.
+const ReadOnlyOverride = "DEFAULT_TRANSACTION_READ_ONLY="
+
 // settingKind is a list of a State, and a condition on a stored setting v that is true if the list has it.
-// state.sql has the same conditions. The sidecar's own settings, LimitSetting and quorate.lent_superuser,
-// are of neither kind.
+// state.sql has the same conditions. The sidecar's own settings, LimitSetting, ReadOnlyOverride and
+// quorate.lent_superuser, are of neither kind.
 type settingKind struct{ name, condition string }
 
 var (
-	plainSettings   = settingKind{"settings", `v !~ '^quorate[.](?!shard=)'`}
+	plainSettings   = settingKind{"settings", `v !~ '^(quorate[.](?!shard=)|` + ReadOnlyOverride + `)'`}
 	quorateSettings = settingKind{"Quorate's settings", `v ~ '^quorate[.](?!(shard|connection_limit|lent_superuser)=)'`}
 )
 

@@ -18,7 +18,7 @@ memberships AS (
      WHERE $1 IS NULL OR r.rolname = ANY ($1) OR m.member < 16384 AND m.member <> 10 AND m.roleid < 16384),
 settings AS (
     SELECT s.setrole, s.setdatabase, r.rolname, c.setting FROM pg_db_role_setting s LEFT JOIN roles r ON r.oid = s.setrole,
-           LATERAL (SELECT array_agg(v ORDER BY v) AS setting FROM unnest(s.setconfig) v WHERE v !~ '^quorate[.](?!shard=)') c
+           LATERAL (SELECT array_agg(v ORDER BY v) AS setting FROM unnest(s.setconfig) v WHERE v !~ '^(quorate[.](?!shard=)|DEFAULT_TRANSACTION_READ_ONLY=)') c
      WHERE c.setting IS NOT NULL AND (s.setrole = 0 OR r.wanted))
 SELECT jsonb_build_object(
     'roles', (SELECT coalesce(jsonb_agg(jsonb_build_object(

@@ -117,7 +117,7 @@ func Check(ctx context.Context, conn *pgx.Conn, o CheckOptions) (ServerInfo, []P
 	}
 	standby := cmp.Or(o.Standby, catalog.ApplicationName)
 	checkSettings(settings, standby, add)
-	if err := checkAfterRestart(ctx, conn, settings, add); err != nil {
+	if err := checkFiles(ctx, conn, settings, add); err != nil {
 		return fail("settings for the next start", err)
 	}
 
@@ -174,6 +174,9 @@ func Check(ctx context.Context, conn *pgx.Conn, o CheckOptions) (ServerInfo, []P
 		return fail("replication slot", err)
 	}
 	if !o.ServerOnly {
+		if err := checkEdits(ctx, conn, add); err != nil {
+			return fail("edits of the configuration", err)
+		}
 		if err := checkTables(ctx, conn, add); err != nil {
 			return fail("tables", err)
 		}

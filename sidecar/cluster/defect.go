@@ -6,19 +6,30 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
 	"quorate/sidecar/cluster/role"
+	"quorate/sidecar/postgres/pgserver"
 )
 
-// Intact says that a server had all effective commits of its database. A restore needs a restart, so that
-// holds for as long as the server runs, even if the replication slot that has proved it is lost.
+// Intact says that a server had all effective commits of its database. A restore of the server needs a restart, so that
+// holds for as long as the server runs, even if the replication slot that has proved it is lost. But the database
+// can be exchanged meanwhile, which only the Identity's Server shows.
 type Intact struct {
 	Incarnation   paxosgroup.Incarnation `json:"incarnation"`
 	ServerStarted time.Time              `json:"server_started"`
 }
 
-// Holds reports whether it is about this database and this run of its server. i may be nil.
-func (i *Intact) Holds(inc paxosgroup.Incarnation, serverStarted time.Time) bool {
+// holds reports whether it is about this database and this run of its server. i may be nil.
+func (i *Intact) holds(inc paxosgroup.Incarnation, serverStarted time.Time) bool {
 	return i != nil && i.Incarnation == inc && i.ServerStarted.Equal(serverStarted)
 }
+
+// IsIntact reports whether a database that has a mark now is known to have all its effective commits.
+func (id *Identity) IsIntact(now pgserver.Mark, serverStarted time.Time) bool {
+	was := id.Server
+	return id.Intact.holds(now.Incarnation, serverStarted) && was != nil && was.Incarnation == now.Incarnation && was.Database != 0 && was.Differs(now) == nil
+}
+
+// OnlyRestored reports whether the database is to be replaced for no other reason than that its whole server was set back.
+func (id *Identity) OnlyRestored() bool { return id.Replace != "" && id.Replace == id.Restored }
 
 // Incarnation returns that of the database to which the sidecar has last connected; 0 if there is none.
 func (id *Identity) Incarnation() paxosgroup.Incarnation {
@@ -42,7 +53,7 @@ func (id *Identity) Defective() role.Defect {
 // MarkIntact records that the database has all its effective commits.
 func (m *Member) MarkIntact(inc paxosgroup.Incarnation, serverStarted time.Time) error {
 	return m.Mark(func(id *Identity) {
-		if !id.Intact.Holds(inc, serverStarted) {
+		if !id.Intact.holds(inc, serverStarted) {
 			id.Intact = &Intact{Incarnation: inc, ServerStarted: serverStarted.UTC()}
 		}
 	})

@@ -54,6 +54,8 @@ type Identity struct {
 	RewindFrom entry.LSN `json:"rewind_from,omitempty"`
 	// Defect says in which way such a database differs from the log. Use the method Defective.
 	Defect role.Defect `json:"defect,omitempty"`
+	// Restored is a reason for Replace which only says that the whole server was set back, with its position of replay.
+	Restored string `json:"restored,omitempty"`
 	// Intact is the last time that the database was seen to have all its effective commits; nil: never.
 	Intact *Intact `json:"intact,omitempty"`
 	// Adoption says how the database goes on whose content a recovery has made the cluster's; nil: nothing is left to do.
@@ -82,7 +84,7 @@ type Identity struct {
 	// ReplicationSlots is what main's log says about them up to a slot: see package replicationslots.
 	ReplicationSlots json.RawMessage `json:"replication_slots,omitempty"`
 
-	// Recovered is nil unless this replica has survived the loss of a majority.
+	// Recovered is nil unless this replica has taken part in a recovery.
 	Recovered *Recovered `json:"recovered,omitempty"`
 	// Predecessors are also known to replicas that joined later, so that they can retire a lost region.
 	Predecessors []Predecessor `json:"predecessors,omitempty"`

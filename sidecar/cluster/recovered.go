@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/host/config"
@@ -25,17 +26,33 @@ type Recovered struct {
 	FromDatabase string `json:"from_database,omitempty"`
 	// AwaitsCopies says that the first term waits until enough regions have that database.
 	AwaitsCopies bool `json:"awaits_copies,omitempty"`
+	// At is when it was decided; zero: an earlier version has not kept that.
+	At time.Time `json:"at,omitzero"`
+	// Continued are the former ids since the last recovery that has called a region lost. The log has kept all that these clusters had chosen.
+	Continued []uint64 `json:"continued_cluster_ids,omitempty"`
 }
 
 // FormerIDs returns the former cluster ids as text. r may be nil.
-func (r *Recovered) FormerIDs() (ids []string) {
+func (r *Recovered) FormerIDs() []string {
 	if r == nil {
 		return nil
 	}
-	for _, id := range r.Former {
-		ids = append(ids, fmt.Sprintf("%016x", id))
+	return idTexts(r.Former)
+}
+
+// ContinuedIDs returns Continued as text. r may be nil.
+func (r *Recovered) ContinuedIDs() []string {
+	if r == nil {
+		return nil
 	}
-	return ids
+	return idTexts(r.Continued)
+}
+
+func idTexts(clusterIDs []uint64) (texts []string) {
+	for _, id := range clusterIDs {
+		texts = append(texts, fmt.Sprintf("%016x", id))
+	}
+	return texts
 }
 
 // gaveUp reports whether a recovery has called a region lost. r may be nil.

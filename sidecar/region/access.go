@@ -87,6 +87,9 @@ func (c *connection) SetReadOnlyDefault(ctx context.Context, se *shard.Session, 
 		ours = *given
 	}
 	return se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		if at := c.readOnly.loadedAt.Load(); at != nil {
+			catalog.NoteLoaded(conn, *at)
+		}
 		if !ours {
 			return catalog.LeaveReadOnlyDefault(ctx, conn)
 		}

@@ -22,13 +22,19 @@ import (
 
 // connect opens the connections and determines the database's position in the log.
 func (c *connection) connect(ctx context.Context) error {
-	if err := c.connectFirst(ctx); err != nil {
-		return err
-	}
-	if err := c.connectDatabases(ctx); err != nil {
-		return err
-	}
-	return c.connectReplay(ctx)
+	return c.region.health.Watch(ctx, health.Start, func(watched context.Context) error {
+		// Each step has a limit of its own, and may begin work that lasts as long as ctx.
+		health.WaitFor(watched, "its sessions with the first database", 0)
+		if err := c.connectFirst(ctx); err != nil {
+			return err
+		}
+		health.WaitFor(watched, "its sessions with the further databases", 0)
+		if err := c.connectDatabases(ctx); err != nil {
+			return err
+		}
+		health.WaitFor(watched, "the sessions of replay", 0)
+		return c.connectReplay(ctx)
+	})
 }
 
 // connectFirst opens the plain sessions with the first database, and checks that and the server.
@@ -64,6 +70,9 @@ func (c *connection) connectFirst(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if errors.Is(why, pgserver.ErrRestored) {
+		return c.giveUpRestored(ctx, why.Error())
+	}
 	if why != nil {
 		c.mu.Update(func() { c.region.markForReseed(why.Error()) })
 		return c.quarantine(ctx)
@@ -72,7 +81,7 @@ func (c *connection) connectFirst(ctx context.Context) error {
 		if !errors.Is(err, pgserver.ErrReplace) {
 			return err
 		}
-		if c.main.Alone() || c.region.onlyFollowed(c.member, state.Incarnation, c.start) {
+		if c.main.Alone() || c.region.onlyFollowed(c.member, c.mark, c.start) {
 			return fmt.Errorf("%w: its replication slot is lost", pgserver.ErrBeginAgain)
 		}
 		// Other regions lack what was committed without the slot. Close the database to
@@ -177,8 +186,14 @@ func (c *connection) checkPosition(ctx context.Context, se *shard.Session) error
 	if why == "" {
 		return nil
 	}
+	return c.giveUpRestored(ctx, why)
+}
+
+// giveUpRestored gives up the database of a server that was set back as a whole. If it has only followed, an adoption loses nothing with it.
+func (c *connection) giveUpRestored(ctx context.Context, why string) error {
+	noted := c.member.Mark(func(id *cluster.Identity) { id.Restored = why })
 	c.mu.Update(func() { c.region.markForReseed(why) })
-	return c.quarantine(ctx)
+	return errors.Join(c.quarantine(ctx), noted)
 }
 
 // joinAll connects the parts of all other shards, without any of them being asked for
@@ -232,6 +247,6 @@ func (c *connection) recognise(ctx context.Context) (why, err error) {
 			}
 		}
 	}
-	c.publication = now.Publication
+	c.mark = now
 	return nil, c.member.Mark(func(id *cluster.Identity) { id.Server = &now })
 }

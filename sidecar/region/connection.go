@@ -79,7 +79,7 @@ type connection struct {
 	mayUnpublish atomic.Bool      // see proveDecoding
 
 	start       time.Time                    // start time of the postmaster
-	publication string                       // identifies the publication
+	mark        pgserver.Mark                // identifies the server, the database and its publication
 	state       pgserver.State               // at the beginning
 	flushed     entry.LSN                    // at the beginning
 	redelivered entry.LSN                    // the server's position at the beginning, from which the stream sends commits again
@@ -94,6 +94,8 @@ type connection struct {
 
 // readOnlyDefault is whether clients' transactions are read-only by default.
 type readOnlyDefault struct {
+	loadedAt atomic.Pointer[time.Time] // when the server has last loaded its configuration, as the watchdog has seen
+
 	mu      sync.Mutex
 	set, on bool // set: by this connection
 }
@@ -192,7 +194,7 @@ func (c *connection) serve(ctx context.Context, names []string, applied paxosgro
 
 // runMainRoles is RunRoles for main, between the steps that need main's control connection.
 func (c *connection) runMainRoles(ctx context.Context) error {
-	if err := c.prepare(ctx); err != nil {
+	if err := c.region.health.Watch(ctx, health.Start, c.prepare); err != nil {
 		return endOf(ctx, err)
 	}
 	if err := c.session.RunRoles(ctx); !errors.Is(err, shard.ErrDivergent) {

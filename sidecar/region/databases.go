@@ -148,7 +148,7 @@ func (f databasesRegion) Alone() bool { return f.c.main.Alone() }
 
 func (f databasesRegion) Keeps(fault error) (bool, error) {
 	c := f.c
-	return c.region.keeps(c.member, c.region.database.incarnation, c.start, fault)
+	return c.region.keeps(c.member, c.mark, c.start, fault)
 }
 
 func (f databasesRegion) Serves(all []entry.Database) {

@@ -6,7 +6,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/paxosgroup"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/cluster/role"
 	"quorate/sidecar/postgres/pgserver"
@@ -25,18 +24,18 @@ func (r *Region) recordDiscontinuity() error {
 // keeps reports whether a database stays although its replication slot or its publication has a fault, so that
 // commits may have gone unseen. A follower has made none. The only database stays whatever it has made, and the
 // discontinuity is recorded first, because a new slot leaves no trace of it.
-func (r *Region) keeps(member *cluster.Member, inc paxosgroup.Incarnation, serverStarted time.Time, fault error) (bool, error) {
+func (r *Region) keeps(member *cluster.Member, mark pgserver.Mark, serverStarted time.Time, fault error) (bool, error) {
 	if r.main.Alone() {
 		r.log.Warn("keeping the database, because no other region has one: what was committed unseen is not in the log", "reason", fault)
 		return true, r.recordDiscontinuity()
 	}
-	return pgserver.SlotLost(fault) && r.onlyFollowed(member, inc, serverStarted), nil
+	return pgserver.SlotLost(fault) && r.onlyFollowed(member, mark, serverStarted), nil
 }
 
-// onlyFollowed reports whether the database has opened no fence since it settled, and was not restored.
-func (r *Region) onlyFollowed(member *cluster.Member, inc paxosgroup.Incarnation, serverStarted time.Time) bool {
+// onlyFollowed reports whether the database has opened no fence since it settled, and was neither restored nor exchanged.
+func (r *Region) onlyFollowed(member *cluster.Member, mark pgserver.Mark, serverStarted time.Time) bool {
 	id, _ := member.Current()
-	return !r.doubt.HasLed() && id.Defective() == role.NoDefect && id.Intact.Holds(inc, serverStarted)
+	return !r.doubt.HasLed() && id.Defective() == role.NoDefect && id.IsIntact(mark, serverStarted)
 }
 
 // renewSlot makes a lost replication slot of the first database again, if the database stays.
@@ -45,7 +44,11 @@ func (r *Region) renewSlot(ctx context.Context, db *pgserver.Server, conn *pgx.C
 	if !pgserver.SlotLost(fault) {
 		return fault
 	}
-	if kept, err := r.keeps(member, st.Incarnation, serverStarted, fault); err != nil || !kept {
+	mark, err := pgserver.ReadMark(ctx, conn, st.Incarnation)
+	if err != nil {
+		return err
+	}
+	if kept, err := r.keeps(member, mark, serverStarted, fault); err != nil || !kept {
 		return err
 	}
 	if _, err := db.RenewSlot(ctx, conn, st); err != nil {

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
@@ -18,6 +20,7 @@ import (
 	"quorate/sidecar/shard"
 	"quorate/sidecar/shard/database"
 	"quorate/sidecar/shard/monitor"
+	"quorate/sidecar/status/health"
 )
 
 // Logical decoding does not show commands on roles and settings. So no position is confirmed
@@ -33,6 +36,10 @@ const (
 	vetRetry = 5 * time.Millisecond
 	// vetRelaxed is the pause between rounds where no shard is led, and hardly a COMMIT waits.
 	vetRelaxed = 20 * time.Millisecond
+	// vetWithin bounds the queries of a round. They may copy the template of a new database.
+	vetWithin = 5 * time.Minute
+	// suspectsWithin is how long rounds may fail before the sessions end whose commits they examine.
+	suspectsWithin = 2 * time.Second
 )
 
 // vetter holds back commits that have changed roles or settings. One goroutine uses it.
@@ -57,6 +64,8 @@ type vetter struct {
 	// for a role whose recorded one was given away meanwhile, and relied on that record.
 	overlapping uint64
 	noteOwners  bool // see catalog.Committed
+
+	failing time.Time // since when all rounds have failed; zero: the last one has not
 
 	sentIn   paxosgroup.Ballot
 	looked   time.Time
@@ -110,6 +119,7 @@ func (c *connection) vet(ctx context.Context) error {
 		}
 		v.need = wal.Need{Tail: &c.wal, Arrival: upTo, Now: !arrived}
 		done, err := round(ctx)
+		v.endSuspectsIfStuck(ctx, err)
 		if err == nil {
 			err = c.databases.EndUncovered(ctx)
 			done = done && err == nil
@@ -140,6 +150,26 @@ func (c *connection) vet(ctx context.Context) error {
 			idle, cancel := context.WithTimeout(ctx, vetRelaxed)
 			_ = c.mu.Await(idle, func() bool { return !c.sendsGlobalsIn().IsZero() })
 			cancel()
+		}
+	}
+}
+
+// endSuspectsIfStuck takes the outcome of a round. A commit that waits keeps its locks, and hides its rows from the sidecar's
+// statements, so it may make each round fail. Its session then ends, and not the connection, which would meet it again.
+// The commit stays, and the next round sends or takes back what it has changed.
+func (v *vetter) endSuspectsIfStuck(ctx context.Context, failed error) {
+	switch _, refused := errors.AsType[*pgconn.PgError](failed); {
+	case !refused || len(v.suspects) == 0 || v.conn.committed.IsClosed():
+		v.failing = time.Time{}
+	case v.failing.IsZero():
+		v.failing = time.Now()
+	case time.Since(v.failing) > suspectsWithin:
+		v.failing = time.Time{}
+		v.log.Warn("terminating sessions whose changes of roles, settings or databases keep all commits waiting: their transactions are committed", "xids", v.suspects, "err", failed)
+		ending, cancel := context.WithTimeout(ctx, pgserver.CheckWithin)
+		defer cancel()
+		if err := v.conn.committed.End(ending, v.suspects); err != nil && ctx.Err() == nil {
+			v.log.Warn("cannot terminate them", "err", err)
 		}
 	}
 }
@@ -220,14 +250,18 @@ func (v *vetter) round(ctx context.Context) (done bool, err error) {
 	}
 	v.suspects = waiting // the others are visible, and in any state that is sent
 	term, follows, replicated := v.standing()
-	switch {
-	case !replicated:
-		done = true
-	case !term.IsZero():
-		done, err = v.replicate(ctx, term)
-	case follows:
-		done, err = true, v.refuse(ctx, waiting)
-	}
+	err = v.conn.region.health.Watch(ctx, health.Vetting, func(ctx context.Context) (err error) {
+		health.WaitFor(ctx, "PostgreSQL to show the roles, settings and databases that a commit has changed", vetWithin)
+		switch {
+		case !replicated:
+			done = true
+		case !term.IsZero():
+			done, err = v.replicate(ctx, term)
+		case follows:
+			done, err = true, v.refuse(ctx, waiting)
+		}
+		return err
+	})
 	if done = done && err == nil; done {
 		v.suspects = nil
 	}
@@ -259,6 +293,7 @@ func (v *vetter) replicate(ctx context.Context, term paxosgroup.Ballot) (effecti
 	if sent, err := v.send(ctx, term); !sent {
 		return false, err
 	}
+	health.WaitQuietlyFor(ctx, "a majority", 0) // as each COMMIT does
 	lost := false
 	err = v.mu.Await(ctx, func() bool {
 		lost = !v.conn.main.NoForeignTermSinceOpen() || v.conn.region.database.divergent != ""

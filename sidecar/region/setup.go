@@ -87,8 +87,17 @@ func (r *Region) awaitShort(ctx context.Context, conn *pgx.Conn) error {
 // setUpDatabase returns the incarnation of the database, which it sets up if it is new. It
 // returns pgserver.ErrReplace if the database must be seeded from another region.
 func (r *Region) setUpDatabase(ctx context.Context, db *pgserver.Server, member *cluster.Member) (inc paxosgroup.Incarnation, err error) {
+	err = r.health.Watch(ctx, health.Start, func(ctx context.Context) (err error) {
+		inc, err = r.setUpInSteps(ctx, db, member)
+		return err
+	})
+	return inc, err
+}
+
+func (r *Region) setUpInSteps(ctx context.Context, db *pgserver.Server, member *cluster.Member) (inc paxosgroup.Incarnation, err error) {
 	setup, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
+	health.WaitFor(ctx, "PostgreSQL to open its database", 0)
 	if err := r.seeder(db, member).RequireOwn(setup); err != nil {
 		return 0, err
 	}
@@ -129,6 +138,7 @@ func (r *Region) setUpDatabase(ctx context.Context, db *pgserver.Server, member 
 	if err != nil {
 		return 0, err
 	}
+	health.WaitFor(ctx, "the checks and probes of its server", 0)
 	stop := r.endBlockers(setup, db, conn) // a superuser may have locked our tables
 	st, unread := db.ReadState(setup, conn)
 	stop()
@@ -142,6 +152,7 @@ func (r *Region) setUpDatabase(ctx context.Context, db *pgserver.Server, member 
 	if _, err := r.probe(setup, started); err != nil {
 		return 0, err
 	}
+	health.WaitQuietlyFor(ctx, "the transactions that block the installation", 0)
 	id, _ := member.Current()
 	if st.Incarnation != 0 && !id.Founded {
 		restored, err := pgserver.Restored(setup, conn)
@@ -185,6 +196,7 @@ func (r *Region) setUpDatabase(ctx context.Context, db *pgserver.Server, member 
 		if err := r.found(ctx, db, conn, member, st.Incarnation); err != nil {
 			return 0, err
 		}
+		health.WaitFor(ctx, "the transactions that must end before it has a replication slot again", 0)
 		if err := r.renewSlot(setup, db, conn, member, st, started); err != nil {
 			return 0, err
 		}

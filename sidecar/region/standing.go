@@ -14,11 +14,12 @@ import (
 	"quorate/sidecar/cluster/role"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
 	"quorate/tick"
 )
 
-// A database with a defect waits for a sound one to appear. An adoption costs a seeding of all regions, so it waits
-// longer while a region may only be starting.
+// A database with a defect waits for a sound one to appear, before it is adopted or HEALTH calls for an operator.
+// No time justifies an adoption while a region is silent, and HEALTH waits longer then, because it may only be starting.
 const (
 	waitAmongDefective = 3 * time.Second
 	waitForUnknown     = 20 * time.Second
@@ -33,7 +34,7 @@ const (
 )
 
 // Standing returns what role.FateOf decides by, as far as this region knows. Intact does not say whether the
-// server has been restarted since.
+// server has been restarted since. Unrivalled is false, because only the other regions' reports to a recovery prove it.
 func (r *Region) Standing() role.Standing {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -43,21 +44,43 @@ func (r *Region) Standing() role.Standing {
 // Writable reports whether this region takes the writes of main.
 func (r *Region) Writable() bool { return r.main.Snapshot().Writable }
 
-// unadopted is what the merged logs of a quorum have shown of this database.
-type unadopted struct {
-	why       string // the cluster does not go on with it by itself
-	successor string // has led since, which this region's log may not say
+// AwaitsCopy reports whether this region has no database in service, and waits for one of another region.
+func (r *Region) AwaitsCopy() bool {
+	status, _ := r.main.Assess()
+	return status.State == admin.StateSeeding
 }
 
-// NoteUnadopted has HEALTH say why the cluster does not go on with this database by itself.
-func (r *Region) NoteUnadopted(why error, successor string) {
+// unadopted is what the regions' reports have shown.
+type unadopted struct {
+	known bool
+	why   string // the cluster does not go on with this database by itself; empty: that was not tried
+	best  string // the region whose database loses least; empty: none can be adopted now
+}
+
+// NoteUnadopted has HEALTH say why the cluster does not go on with this database by itself, and which one an operator should choose.
+func (r *Region) NoteUnadopted(why, best string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.unadopted = unadopted{why: why.Error(), successor: successor}
+	r.unadopted = unadopted{known: true, why: why, best: best}
+}
+
+// adoptionShown is how long HEALTH tells of an adoption.
+const adoptionShown = 24 * time.Hour
+
+// showAdoption has HEALTH tell of the last adoption, because subscribers and consumers of the feed have to act on it.
+func (r *Region) showAdoption(recovered *cluster.Recovered) {
+	if recovered == nil || recovered.FromDatabase == "" {
+		return
+	}
+	text := fmt.Sprintf("the cluster adopted the database of %s at %s: its replication slots from before are lost, and its change feed has a gap",
+		recovered.FromDatabase, recovered.At.UTC().Format("2006-01-02 15:04:05 UTC"))
+	r.health.SetUntil(health.Adopted, recovered.At.Add(adoptionShown), health.Of(text, "paxosctl history"))
 }
 
 // watchStanding keeps Standing up to date until ctx ends.
 func (r *Region) watchStanding(ctx context.Context, member *cluster.Member) {
+	id, _ := member.Current()
+	r.showAdoption(id.Recovered)
 	var stranded time.Time // since when no sound database is known
 	for tick.Wait(ctx, standingLook) == nil {
 		now, patience := r.standingOf(member)
@@ -70,7 +93,7 @@ func (r *Region) watchStanding(ctx context.Context, member *cluster.Member) {
 			now.Waited = time.Since(stranded) >= patience
 		}
 		r.mu.Lock()
-		if r.standing = now; now.Defect == role.NoDefect {
+		if r.standing = now; !now.Waited {
 			r.unadopted = unadopted{}
 		}
 		r.mu.Unlock()
@@ -120,22 +143,20 @@ func (r *Region) spared(member *cluster.Member) bool {
 
 // noSoundDatabase says that this region waits for a copy that no region can give; "": it does not. The caller holds mu.
 func (r *Region) noSoundDatabase() (text, fix string) {
-	if !r.standing.Waited {
+	const none = "no region that answers has a database that matches the log"
+	switch u := r.unadopted; {
+	case !r.standing.Waited || !u.known: // the sidecar is asking the other regions
 		return "", ""
-	}
-	text = "no region that answers has a database that matches the log: start one that has, or go on with the database that led last"
-	switch {
-	case role.FateOf(r.standing) != role.Adopt:
-	case r.unadopted.why == "":
-		text = "no region that answers has a database that matches the log: this one led last, so the sidecar looks whether the cluster can go on with it"
+	case u.why != "":
+		text = none + ", and the cluster does not go on with this one by itself: " + u.why
 	default:
-		text = "no region that answers has a database that matches the log, and the cluster does not go on with this one by itself: " + r.unadopted.why
+		text = none + ": start one that has, or go on with the one that loses least"
 	}
-	last := cmp.Or(r.unadopted.successor, r.main.Group().Status().Judge.Region)
-	if !slices.Contains(r.cfg.Current().Names(nil), last) {
-		last = r.cfg.Region
+	best := cmp.Or(r.unadopted.best, r.main.Group().Status().Judge.Region)
+	if !slices.Contains(r.cfg.Current().Names(nil), best) {
+		best = r.cfg.Region
 	}
-	return text, "paxosctl recover plan --from-database " + last
+	return text, "paxosctl recover plan --from-database " + best
 }
 
 // noteIntact records, once for each run of the server, that it has all effective commits of the database.

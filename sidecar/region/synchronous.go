@@ -13,10 +13,16 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/internals"
 	"quorate/sidecar/postgres/pgwire"
+	"quorate/sidecar/status/health"
 )
 
-// proveWithin bounds the attempts to see a test commit wait.
-const proveWithin = 5 * time.Second
+const (
+	// proveWithin bounds the attempts to see a test commit wait.
+	proveWithin = 5 * time.Second
+	// streamWithin and prepareWithin bound the two waits of prepare.
+	streamWithin  = 2 * time.Minute
+	prepareWithin = 2 * time.Minute
+)
 
 // makeSynchronous makes every COMMIT wait for this sidecar, and verifies that with a
 // test commit. Publication, replication slot and stream exist already.
@@ -118,9 +124,11 @@ func commitProof(ctx context.Context, conn *pgconn.PgConn) (warned bool, err err
 
 // prepare makes the server wait for the sidecar in every COMMIT.
 func (c *connection) prepare(ctx context.Context) error {
+	health.WaitFor(ctx, "PostgreSQL to open the replication stream", streamWithin)
 	if err := c.mu.Await(ctx, func() bool { return c.region.stream != nil }); err != nil {
-		return nil
+		return err
 	}
+	health.WaitFor(ctx, "a test commit, which proves that COMMIT waits for the sidecar", prepareWithin)
 	c.region.accessMu.Lock()
 	shut := c.staysClosed()
 	c.region.accessMu.Unlock()

@@ -121,7 +121,7 @@ type observation struct {
 
 // askState has all questions that are asked twice a second. It reads the list of sessions once, and calls the
 // functions behind PostgreSQL's views, whose joins would take most of its time.
-const askState = `SELECT pg_postmaster_start_time(), current_setting('synchronous_standby_names'), a.*, d.*,
+const askState = `SELECT pg_postmaster_start_time(), pg_conf_load_time(), current_setting('synchronous_standby_names'), a.*, d.*,
 		ARRAY(SELECT x FROM unnest($4::int8[]) x WHERE pg_visible_in_snapshot(x::text::xid8, pg_current_snapshot())),
 		` + pgserver.PublicationMark + `
 	FROM (SELECT count(*) FILTER (WHERE application_name = $2 AND pid = ANY (senders) AND pid IS DISTINCT FROM ours) AS standbys,
@@ -140,14 +140,16 @@ func (w *watchdog) observe(ctx context.Context) (seen observation, err error) {
 	var databases, standbyNames string
 	var visible []uint64
 	var sending, commitWaits bool
+	var loadedAt time.Time
 	asked := time.Now()
 	seen.proved = c.synchronous()
 	err = c.watch.QueryRow(ctx, askState,
 		catalog.DefaultPublication, c.cfg.Postgres.ApplicationName, c.region.incarnationName(), c.region.inSuspense(c.start),
-	).Scan(&seen.start, &standbyNames, &seen.standbys, &sending, &commitWaits, &sessions, &databases, &logins, &visible, &seen.publication)
+	).Scan(&seen.start, &loadedAt, &standbyNames, &seen.standbys, &sending, &commitWaits, &sessions, &databases, &logins, &visible, &seen.publication)
 	if err != nil {
 		return seen, whyEnded(ctx, err)
 	}
+	c.readOnly.loadedAt.Store(&loadedAt)
 	c.server.NoteCommits(asked, commitWaits)
 	if sending {
 		c.sending.Store(time.Now().UnixNano())
@@ -184,7 +186,7 @@ func (w *watchdog) checkSynchronous(seen observation, err error) error {
 }
 
 func (w *watchdog) checkPublication(seen observation) error {
-	if seen.publication != w.conn.publication {
+	if seen.publication != w.conn.mark.Publication {
 		return pgserver.ErrPublication // the next connection finds this too, and has the database replaced
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/replay"
 	"quorate/replication/sequence"
+	"quorate/sidecar/status/health"
 )
 
 // promote opens the database to writes in this region's term, after another region's
@@ -40,6 +41,7 @@ func (se *Session) promote(ctx context.Context, ballot paxosgroup.Ballot) error 
 }
 
 func (se *Session) openForWrites(ctx context.Context, ballot paxosgroup.Ballot) error {
+	health.WaitQuietlyFor(ctx, "its database to apply the log", backlogWithin)
 	if err := se.applyInherited(ctx); err != nil {
 		return err
 	}
@@ -49,12 +51,14 @@ func (se *Session) openForWrites(ctx context.Context, ballot paxosgroup.Ballot) 
 	if err != nil {
 		return err
 	}
+	health.WaitFor(ctx, "the end of replay in the further databases", stepWithin)
 	if err := se.concludeFurther(ctx); err != nil {
 		return err
 	}
 	if err := se.readBack(ctx); err != nil {
 		return err
 	}
+	health.WaitFor(ctx, "PostgreSQL to record its position in the log", stepWithin)
 	se.mu.Lock()
 	slot := se.view.term.slot
 	se.mu.Unlock()
@@ -67,6 +71,7 @@ func (se *Session) openForWrites(ctx context.Context, ballot paxosgroup.Ballot) 
 	if err != nil {
 		return err
 	}
+	health.WaitFor(ctx, "a majority to grant it the lease", stepWithin)
 	// The lease keeps two regions from being open at the same time. What the lease
 	// cannot prevent, the rules for terms do.
 	for {
@@ -111,12 +116,15 @@ func (se *Session) applyInherited(ctx context.Context) error {
 // prepareForWrites moves the counters of a database that has applied all earlier terms, and returns when its own term is effective.
 func (se *Session) prepareForWrites(ctx context.Context, ballot paxosgroup.Ballot) (o opening, err error) {
 	o.term = ballot
+	health.WaitFor(ctx, "a database that is being dropped, renamed or copied", stepWithin)
 	if err := se.mu.Await(ctx, se.databases.Complete); err != nil {
 		return o, fmt.Errorf("connect the databases that were released: %w", err)
 	}
+	health.WaitFor(ctx, "its transaction ids to pass those of the last leader", backlogWithin)
 	if err := se.set.transactionIDs().BeforeWrites(ctx, se.shard.previousWriter()); err != nil {
 		return o, err
 	}
+	health.WaitFor(ctx, "the locks on its sequences, and the end of sessions that have written", stepWithin)
 	if err := se.moveSequences(ctx); err != nil {
 		return o, err
 	}
@@ -131,6 +139,7 @@ func (se *Session) prepareForWrites(ctx context.Context, ballot paxosgroup.Ballo
 	if err != nil {
 		return o, err
 	}
+	health.WaitFor(ctx, "a majority to accept its term", stepWithin)
 	if err := se.mu.Await(ctx, func() bool { return se.view.term.ballot == ballot && se.role.applied >= se.view.term.slot }); err != nil {
 		return o, fmt.Errorf("wait for the term's opening: %w", err)
 	}
@@ -221,6 +230,7 @@ func (se *Session) openTerm(ctx context.Context, o opening) error {
 // drainEarlyCommits precedes the opening of a fence. A transaction in this log could take effect although an
 // early commit of another one, which it has read, is lost.
 func (se *Session) drainEarlyCommits(ctx context.Context) error {
+	health.WaitFor(ctx, "a majority to confirm its early commits", stepWithin)
 	if err := se.set.clients.DrainEarlyCommits(ctx); err != nil {
 		return fmt.Errorf("wait until early commits are confirmed: %w", err)
 	}
@@ -242,6 +252,7 @@ func (se *Session) openFenceAgain(ctx context.Context, ballot paxosgroup.Ballot)
 // openFence opens the fence, and records the horizon for writers from now on. 0 keeps
 // the current one, because no other region's term came since. The caller has drained early commits.
 func (se *Session) openFence(ctx context.Context, ballot paxosgroup.Ballot, horizon uint64) error {
+	health.WaitFor(ctx, "PostgreSQL to open the fence", stepWithin)
 	if err := se.conn.NoteLeading(); err != nil {
 		return err
 	}

@@ -34,6 +34,9 @@ func (s *Shard) RecoveredAt() paxosgroup.Slot {
 // FormerClusterIDs returns those that the cluster had before recoveries.
 func (s *Shard) FormerClusterIDs() []string { return s.set.recovered.FormerIDs() }
 
+// ContinuedClusterIDs returns those of them whose whole log the cluster still has, because only adoptions have followed.
+func (s *Shard) ContinuedClusterIDs() []string { return s.set.recovered.ContinuedIDs() }
+
 // mustSkip reports whether a lost region may have handed out values of the sequences that this
 // shard's log orders, and no leader has skipped them. The caller holds mu.
 func (s *Shard) mustSkip() bool {

@@ -17,6 +17,7 @@ import (
 	"quorate/sidecar/cluster/role"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/diagnosis"
+	"quorate/sidecar/status/health"
 )
 
 // Time limits of the steps. A region that exceeds one gives leadership to another.
@@ -25,6 +26,9 @@ const (
 	DrainWithin   = 5 * time.Second
 	closeWait     = 100 * time.Millisecond
 	handOverWait  = time.Second // time for transactions in flight to end by themselves in a planned transfer
+	// stepWithin bounds a step that only asks the server or a majority. backlogWithin bounds one whose time grows with the WAL or the log.
+	stepWithin    = time.Minute
+	backlogWithin = 10 * time.Minute
 )
 
 // suspenseLook is how often a shard looks whether its commits are effective, while clients
@@ -99,7 +103,7 @@ func (se *Session) RunRoles(ctx context.Context) error {
 			})
 			continue
 		case role.Settle:
-			err = se.settle(ctx)
+			err = se.set.health.Watch(ctx, health.Demotion, se.settle)
 		case role.Promote:
 			err = se.promote(ctx, in.Ballot)
 		}
@@ -184,6 +188,7 @@ func (se *Session) settle(ctx context.Context) error {
 	se.shard.beginDemotion()
 	se.mu.WakeWatchers()
 	se.mu.Unlock()
+	health.WaitFor(ctx, "the sessions of clients to end, and the fence to close", stepWithin)
 	if lost {
 		// The term was lost without a hand-over. Clients may wait in COMMIT for
 		// transactions that will never be effective, and terminating such a client
@@ -214,9 +219,11 @@ func (se *Session) settle(ctx context.Context) error {
 	if !clean {
 		return nil // RunRoles finds out why
 	}
+	health.WaitFor(ctx, "PostgreSQL to make transactions read-only by default", stepWithin)
 	if err := se.conn.SetReadOnlyDefault(ctx, se, true); err != nil {
 		return err
 	}
+	health.WaitFor(ctx, "the locks on its unlogged tables and sequences", backlogWithin)
 	shut, err := se.EmptyUnlogged(ctx)
 	if err != nil {
 		return fmt.Errorf("settle: %w", err)
@@ -236,6 +243,7 @@ func (se *Session) settle(ctx context.Context) error {
 			}
 		})
 	}
+	health.WaitFor(ctx, "PostgreSQL to admit clients again", stepWithin)
 	if err := se.conn.AdmitClients(ctx, se.shard); err != nil {
 		return err
 	}
@@ -296,6 +304,7 @@ func (se *Session) resumeLeading(ctx context.Context, ballot paxosgroup.Ballot) 
 	if !intact {
 		return nil // RunRoles finds out why
 	}
+	health.WaitFor(ctx, "its database to apply the log, and for the outcome of its earlier commits", backlogWithin)
 	if err := se.mu.Await(ctx, func() bool { return se.role.applied >= opened }); err != nil {
 		return fmt.Errorf("apply everything below slot %d: %w", opened, err)
 	}
@@ -348,6 +357,7 @@ func (se *Session) resumeLeading(ctx context.Context, ballot paxosgroup.Ballot) 
 	if err := se.captureAll(ctx); err != nil {
 		return err
 	}
+	health.WaitFor(ctx, "its earlier commits to reach a majority", backlogWithin)
 	if err := se.mu.Await(ctx, func() bool {
 		return se.shard.Unresolved() == 0 || se.database.Divergence() != "" || se.shard.account.Unproposed
 	}); err != nil {
@@ -376,6 +386,7 @@ func (se *Session) resumeLeading(ctx context.Context, ballot paxosgroup.Ballot) 
 
 // captureAll returns when everything committed so far has been captured.
 func (se *Session) captureAll(ctx context.Context) error {
+	health.WaitFor(ctx, "PostgreSQL to decode its WAL, which begins at the oldest open transaction", backlogWithin)
 	end, err := se.Nudge(ctx)
 	if err != nil {
 		return err
@@ -427,7 +438,7 @@ func (se *Session) whileLeading(ctx context.Context, ballot paxosgroup.Ballot, s
 			}
 		}
 	})
-	err = step(stepCtx)
+	err = se.set.health.Watch(stepCtx, health.Promotion, step)
 	cancel()
 	watch.Wait()
 	switch {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -37,9 +38,9 @@ func (c *Cluster) startAll(regions ...string) {
 }
 
 // awaitIntact returns when each region has recorded that its present database is intact in the present run of its server.
-func (c *Cluster) awaitIntact() {
+func (c *Cluster) awaitIntact(regions ...string) {
 	c.t.Helper()
-	for _, region := range c.Names {
+	for _, region := range regions {
 		c.Eventually(time.Minute, region+" knows its database", func(context.Context) error {
 			dir := filepath.Join(c.Dir, region, "quorate")
 			text, err := os.ReadFile(filepath.Join(dir, "identity.json"))
@@ -100,7 +101,7 @@ func TestNoDatabaseIsSound(t *testing.T) {
 	writes(c.Names...)
 
 	// Followers have written nothing, so they only need new slots. The former leader is seeded.
-	c.awaitIntact()
+	c.awaitIntact(c.Names...)
 	former := c.Leader()
 	c.dropAllSlots(c.Names...)
 	c.startAll(c.Names...)
@@ -113,8 +114,8 @@ func TestNoDatabaseIsSound(t *testing.T) {
 		}
 	}
 
-	// The followers' servers are restarted too, and one region stays away. Only the leader's database is known to be complete.
-	c.awaitIntact()
+	// The followers' servers are restarted too, and one region stays away at first. Only the leader's database is known to be complete.
+	c.awaitIntact(c.Names...)
 	holder := c.Leader()
 	present, absent := c.without(holder)[0], c.without(holder)[1]
 	c.dropAllSlots(c.Names...)
@@ -124,21 +125,27 @@ func TestNoDatabaseIsSound(t *testing.T) {
 	c.KillNow(absent, sandbox.Postgres)
 	stopKnocking := c.knockAsSuperuser(holder)
 	c.startAll(holder, present)
+	c.fixInDoctor(holder, health.NoSoundDatabase, absent+" does not answer")
+	if adoptions() > 0 {
+		t.Fatalf("a database was adopted while %s was silent", absent)
+	}
+	c.StartAgain(absent)
 	c.Eventually(2*time.Minute, "an adoption, and a leader", func(context.Context) error {
-		if adoptions() != 1 || !c.Region(holder).Writable && !c.Region(present).Writable {
+		if adoptions() != 1 || !slices.ContainsFunc(c.Names, func(region string) bool { return c.Region(region).Writable }) {
 			return fmt.Errorf("%s: %s", holder, c.Region(holder).Health)
 		}
 		return nil
 	})
 	stopKnocking()
-	if r := c.Region(present); r.State == admin.StateSeeding {
+	if c.Region(present).State == admin.StateSeeding && c.Region(absent).State == admin.StateSeeding {
 		t.Errorf("%s takes writes although only it has the adopted rows", holder)
 	}
-	writes(holder, present)
-	c.awaitOutcome(present, unlogged, "unknown")
-	c.StartAgain(absent)
-	follows(c, absent)
 	writes(c.Names...)
+	c.awaitOutcome(present, unlogged, "unknown")
+	c.awaitNote(present, health.Adopted, "adopted the database of "+holder)
+	if acts := c.ctl("history"); !strings.Contains(acts, "automatic adoption of the database of "+holder) {
+		t.Errorf("the history lacks the adoption:\n%s", acts)
+	}
 	c.awaitIn("app", "SELECT count(*) FROM orders WHERE note = 'in no log'", "1", c.Names...)
 	c.awaitVotes()
 
@@ -150,17 +157,26 @@ func TestNoDatabaseIsSound(t *testing.T) {
 	}
 	c.startAll(c.Names...)
 	fix := c.fixInDoctor(holder, health.NoSoundDatabase, "no region")
-	if !strings.HasPrefix(fix, "paxosctl recover plan ") || !strings.HasSuffix(fix, " --from-database "+holder) {
-		t.Fatalf("the fix is %q, and %s has led last", fix, holder)
+	// A follower replays the rest of the log, so it lacks nothing even if it was restored. Nor does a leader whose
+	// position of replay has passed its own commits.
+	best, ok := strings.CutPrefix(fix[strings.LastIndex(fix, " --"):], " --from-database ")
+	if !strings.HasPrefix(fix, "paxosctl recover plan ") || !ok {
+		t.Fatalf("the fix is %q", fix)
 	}
-	// A follower replays the rest of the log, so it lacks nothing even if it was restored.
-	file, plan := c.planWith("--from-database", c.other(holder))
+	if _, plan := c.planWith("--from-database", holder); len(plan.Choices) != 3 || len(plan.Choices[0].Risks) > 0 {
+		t.Errorf("the plan for the last leader prefers %s, among %+v", plan.Best, plan.Choices)
+	}
+	file, plan := c.planWith("--from-database", best)
 	if plan.Loss() != "" {
-		t.Errorf("the plan for a follower loses something: %s", plan.Loss())
+		t.Errorf("the advised plan loses something: %s", plan.Loss())
 	}
-	stopKnocking = c.knockAsSuperuser(c.other(holder))
+	// The third region misses this adoption.
+	missing := c.other(holder, best)
+	c.KillNow(missing, sandbox.Sidecar)
+	stopKnocking = c.knockAsSuperuser(best)
 	c.ctl("recover", "apply", file)
 	stopKnocking()
+	c.StartAgain(missing)
 	for _, region := range c.without(c.Leader()) {
 		follows(c, region)
 	}

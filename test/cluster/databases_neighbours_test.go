@@ -10,7 +10,6 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/sidecar/status/health"
 )
 
 // TestNeighbours has the first database commit while another one is created, locked or dropped. Each scenario holds
@@ -24,6 +23,9 @@ func TestNeighbours(t *testing.T) {
 
 	c.scenario(t, "no commit waits for a creation", commitsPassACreation)
 	c.scenario(t, "a lock on a catalog", commitsPassACatalogLock)
+	c.scenario(t, "upkeep of a catalog beside a new password", commitsPassUpkeep)
+	c.scenario(t, "a database is closed and given a setting at once", commitsPassAClosing)
+	c.scenario(t, "a lock on a catalog in the next leader", promotionPassesACatalogLock)
 	c.scenario(t, "sessions are ended before a drop", commitsPassADrop)
 	c.scenario(t, "an unanswered creation is undone", unansweredCreationIsUndone)
 }
@@ -88,14 +90,59 @@ func commitsPassACatalogLock(t *testing.T, c *Cluster) {
 	}
 	c.Exec(leader, "INSERT INTO sale VALUES (2)")
 
-	// A session that has its lock may be at work, so it is only named.
+	// A session that has its lock gives way too.
 	postgrestest.Exec(t, job, "BEGIN", "INSERT INTO two VALUES (1)")
 	postgrestest.Exec(t, reader, lock)
 	committed = later(t, job, "COMMIT")
-	c.awaitNote(leader, health.CommitsBlocked, fmt.Sprint("process ", reader.PgConn().PID()))
-	postgrestest.Exec(t, reader, "ROLLBACK")
 	if err := <-committed; err != nil {
 		t.Fatal(err)
+	}
+	if reader.Ping(t.Context()) == nil {
+		t.Error("the session that has locked the catalog goes on")
+	}
+	if now := c.Leader(); now != leader {
+		t.Errorf("%s leads instead of %s", now, leader)
+	}
+}
+
+// The vetting of a new password reads the catalogs of all databases, and queues behind VACUUM FULL in one of them.
+func commitsPassUpkeep(t *testing.T, c *Cluster) {
+	leader := c.Leader()
+	tool := c.connectIn(leader, "staging")
+	postgrestest.Exec(t, tool, "BEGIN", "SELECT count(*) FROM information_schema.tables")
+	upkeep := later(t, c.connectIn(leader, "staging"), "VACUUM FULL pg_class")
+	c.awaitCountIn(leader, 1, "pg_stat_activity WHERE wait_event_type = 'Lock' AND query ~ '^VACUUM'")
+	c.Exec(leader, "CREATE ROLE reporter PASSWORD 'secret'", "INSERT INTO sale VALUES (4)")
+	if pg, _ := errors.AsType[*pgconn.PgError](<-upkeep); pg == nil || pg.Code != "57014" {
+		t.Errorf("VACUUM FULL ends with %v", pg)
+	}
+	postgrestest.Exec(t, tool, "ROLLBACK")
+	if now := c.Leader(); now != leader {
+		t.Errorf("%s leads instead of %s", now, leader)
+	}
+}
+
+// The sidecar adds a setting of its own to a closed database, and meets the row of the commit that waits.
+func commitsPassAClosing(t *testing.T, c *Cluster) {
+	leader := c.Leader()
+	<-later(t, c.Connect(leader), "ALTER DATABASE staging SET statement_timeout = '5min'; ALTER DATABASE staging ALLOW_CONNECTIONS false") // its session may end
+	c.Exec(leader, "INSERT INTO sale VALUES (5)")
+	c.awaitIn("postgres", "SELECT count(*) FROM pg_database WHERE datname = 'staging' AND NOT datallowconn", "1", c.Names...)
+	if now := c.Leader(); now != leader || c.logged(leader, "neither leads nor applies") > 0 {
+		t.Errorf("%s has gone out of service, and %s leads", leader, now)
+	}
+	c.Exec(leader, "ALTER DATABASE staging ALLOW_CONNECTIONS true")
+	c.awaitIn("staging", "SELECT current_setting('statement_timeout')", "5min", c.Names...)
+}
+
+func promotionPassesACatalogLock(t *testing.T, c *Cluster) {
+	next := c.Others(c.Leader())[0]
+	holder := c.connectIn(next, "staging")
+	postgrestest.Exec(t, holder, "BEGIN READ WRITE", "LOCK pg_sequence")
+	c.HandOver(next)
+	c.Exec(next, "INSERT INTO sale VALUES (6)")
+	if holder.Ping(t.Context()) == nil {
+		t.Error("the session that has locked the catalog goes on")
 	}
 }
 

@@ -27,7 +27,7 @@ func (c *Cluster) FeedRows(ctx context.Context, region, shard, schema, table str
 	return c.feedRows(ctx, false, region, shard, schema, table)
 }
 
-// FeedRowsSinceRecovery is FeedRows for streams that a recovery has begun again. They must begin with a gap.
+// FeedRowsSinceRecovery is FeedRows for what follows the gap that a recovery must have put into the streams.
 func (c *Cluster) FeedRowsSinceRecovery(ctx context.Context, region, shard, schema, table string) (rows []map[string]string, err error) {
 	return c.feedRows(ctx, true, region, shard, schema, table)
 }
@@ -142,14 +142,14 @@ func changesOf(ctx context.Context, js jetstream.JetStream, shard, schema, table
 	return joinStreams(main, own, nil, shard, schema, table)
 }
 
-// changesSinceRecovery is changesOf for streams that begin with a gap. The shard may have been apart then.
+// changesSinceRecovery is changesOf for what follows the last gap of each stream. The shard may have been apart then.
 func changesSinceRecovery(ctx context.Context, js jetstream.JetStream, shard, schema, table string, subjects ...string) ([]feedMessage, error) {
 	main, err := readFeed(ctx, js, "quorate_demo_main", subjects...)
 	if err != nil {
 		return nil, err
 	}
-	if len(main) == 0 || main[0].Op != "gap" {
-		return nil, errors.New("main's stream does not begin with a gap")
+	if main = fromLastGap(main); len(main) == 0 || main[0].Op != "gap" {
+		return nil, errors.New("main's stream has no gap")
 	}
 	var own, changes []feedMessage
 	if shard != "main" {
@@ -157,12 +157,22 @@ func changesSinceRecovery(ctx context.Context, js jetstream.JetStream, shard, sc
 			return nil, err
 		}
 	}
-	for ; len(own) > 0 && own[0].Step == ""; own = own[1:] {
+	for own = fromLastGap(own); len(own) > 0 && own[0].Step == ""; own = own[1:] {
 		if own[0].Schema == schema && own[0].Table == table {
 			changes = append(changes, own[0])
 		}
 	}
 	return joinStreams(main[1:], own, changes, shard, schema, table)
+}
+
+// fromLastGap returns all messages if none is a gap.
+func fromLastGap(messages []feedMessage) []feedMessage {
+	for i, m := range slices.Backward(messages) {
+		if m.Op == "gap" {
+			return messages[i:]
+		}
+	}
+	return messages
 }
 
 // joinStreams appends the changes of main's stream and of a shard's own in their order.

@@ -82,6 +82,7 @@
 // holds the logs before an adoption, and role.MayFollowAdoption when writes go on after it. Further checks:
 //
 //   - an adopted database has every effective commit, and none whose outcome is or becomes never;
+//   - no database is adopted while another region has a sound one, even if that region is silent;
 //   - no commit after an adoption is confirmed before more databases have had the adopted ones than regions may be lost;
 //   - no image overwrites a holder's confirmed commit that no other database can apply;
 //   - liveness: the faults freeze at a random moment, and only a random majority is healed. Each shard takes a write

@@ -48,6 +48,7 @@ func (sc *sidecar) tryAdoption() {
 	st := sc.standing(
 		func(s *shard) bool { return sc.directory().Apart(s) || isApartIn(plan, s.account.Group) },
 		func(s *shard) bool { return plan.Shard(s.account.Group).LedWith == sc.db.incarnation })
+	st.Unrivalled = !slices.ContainsFunc(c.regions, func(r *region) bool { return r != sc.r && !(frozen(r.h.id) && r.isUnsound()) })
 	if st.Waited = true; role.FateOf(st) != role.Adopt {
 		c.check.did["adoptions cancelled"]++
 		return
@@ -91,6 +92,11 @@ func (c *cluster) adopt(holder *region) {
 		}
 	}
 	c.check.adopted(db, a)
+	for _, r := range c.regions {
+		if r != holder && !r.isUnsound() {
+			c.w.fail("r%d is adopted, and the sound database of r%d is given up", holder.h.id, r.h.id)
+		}
+	}
 
 	*db = database{
 		check: db.check, region: db.region, incarnation: db.incarnation, blocked: true,

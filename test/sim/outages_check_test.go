@@ -109,6 +109,7 @@ const (
 	holdersDiffer   = "no sound database, and the shards have different holders"
 	holderIsVoid    = "no sound database, and the holder may have void commits"
 	holderRestarted = "no sound database, and the holder's server may have been restored"
+	rivalIsSilent   = "no sound database, and a region that may have one is silent"
 	holderIsUnknown = "no sound database, and it is undecided or unknown which is the holder"
 )
 
@@ -141,6 +142,9 @@ func (c *cluster) needsOperator() string {
 		case (orders || s.placed.Apart) && !s.holds(), (orders || s.placed.Apart) && c.undecided(log, db):
 			return holderIsUnknown
 		}
+	}
+	if len(running) < len(c.regions) {
+		return rivalIsSilent
 	}
 	if len(running) <= c.plan.outages.mayLose {
 		return tooFewCopies

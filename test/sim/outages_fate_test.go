@@ -29,6 +29,11 @@ func (r *region) gravestDefect() role.Defect {
 	return r.defect
 }
 
+// isUnsound reports whether the region knows its database to be defective or empty.
+func (r *region) isUnsound() bool {
+	return r.gravestDefect() != role.NoDefect || r.replace && r.loaded == nil
+}
+
 // follows reports whether the region's database follows or leads each log.
 func (r *region) follows() bool {
 	return r.runs() && r.gravestDefect() == role.NoDefect && !r.db.down && r.sidecar.synchronous && !r.sidecar.divergent && r.sidecar.directory().Decided()
@@ -147,7 +152,7 @@ func (sc *sidecar) meetFate(t *task) {
 		if st.Successor || st.Source {
 			alone = c.w.now
 		}
-		st.Waited = c.w.now-alone >= adoptAfter
+		st.Waited, st.Unrivalled = c.w.now-alone >= adoptAfter, true // tryAdoption asks the others
 		fate := role.FateOf(st)
 		c.check.did["fate "+fate.String()]++
 		switch {

@@ -66,7 +66,18 @@ func (c *cluster) provokeOutage() {
 			strike(r, 20*ms+c.w.random(c.plan.faultLasts))
 		}
 	}
-	switch c.w.rng.IntN(6) {
+	switch c.w.rng.IntN(7) {
+	case 6: // a sound region is stopped, as for an upgrade, while all others lose their slots
+		silent := c.anyRegion()
+		if silent.follows() {
+			c.check.did["sound and silent"]++
+			silent.h.end()
+			silent.h.startAfter(2*adoptAfter + c.w.random(c.plan.faultLasts))
+		}
+		name, strike = "slot lost", loseSlot
+		for _, r := range c.regions {
+			hit(r, " beside a silent region")
+		}
 	case 0:
 		hit(c.anyRegion(), "")
 	case 1:
@@ -203,7 +214,7 @@ func TestOutages(t *testing.T) {
 	for _, k := range []string{
 		"slots renewed", "slot lost everywhere", "replay stopped", "commits repeated", "commits undone",
 		"images loaded", "copies interrupted", "adoptions", "commits adopted", "commits after an adoption",
-		"fate await a successor", "a majority comes back", "a majority waits: " + holderIsLost,
+		"fate await a successor", "sound and silent", "adoptions cancelled", "a majority comes back", "a majority waits: " + holderIsLost,
 	} {
 		if total[k] == 0 {
 			t.Errorf("no run had any %q: the simulator does not exercise it", k)

@@ -25,6 +25,9 @@ type Standing struct {
 	HoldsSome, HoldsAll bool
 	// Intact: the server was seen to have all effective commits of this database, and has run ever since.
 	Intact bool
+	// Unrivalled: each other region with a database has reported that this is defective or empty. One that is silent may
+	// have a sound database, which can go on without an adoption.
+	Unrivalled bool
 
 	// What the other regions say only sets the time of a step. No promise depends on it.
 	Successor bool // a region with a vote has a database that follows the log
@@ -64,7 +67,7 @@ func FateOf(s Standing) Fate {
 		return AwaitSuccessor
 	case s.Source:
 		return Replace
-	case s.Waited && s.Defect == Surplus && s.HoldsAll && s.Intact:
+	case s.Waited && s.Defect == Surplus && s.HoldsAll && s.Intact && s.Unrivalled:
 		return Adopt
 	}
 	return AwaitSuccessor

@@ -79,7 +79,7 @@ func New(c Config) (*Archiver, error) {
 		return nil, err
 	}
 	a.formerCAs = backup.NewFormerCAs(c.Region.DataDir)
-	a.archive = archive.Knowing(a.formerCAs)
+	a.archive = archive.Knowing(a.formerCAs).Continuing(c.Shards.Main().ContinuedClusterIDs())
 	_ = a.rememberCAs() // Run tries again, and reports it
 	a.heard.view = a.describe(facts{}, time.Now())
 	a.exportMetrics(c.Registry)

@@ -256,7 +256,7 @@ func (f *Feed) runOnce(ctx context.Context, own part) error {
 		return nil
 	}
 	cfg := feed.Config{
-		Cluster: f.cfg.Cluster, ClusterID: fmt.Sprintf("%016x", f.clusterID), FormerIDs: f.shards.Main().FormerClusterIDs(),
+		Cluster: f.cfg.Cluster, ClusterID: fmt.Sprintf("%016x", f.clusterID), FormerIDs: f.shards.Main().FormerClusterIDs(), ContinuedIDs: f.shards.Main().ContinuedClusterIDs(),
 		URL: f.cfg.Feed.ExternalURL, MaxAge: f.cfg.Feed.MaxAge, MaxBytes: int64(f.cfg.Feed.MaxBytes),
 	}
 	var routes []string

@@ -18,7 +18,13 @@ type source struct{ shard *shard.Shard }
 func (s source) Read(ctx context.Context, from uint64) (feed.Batch, error) {
 	group := s.shard.Group()
 	// Consumers may have seen commits that a recovery has lost, so the new stream begins with a gap.
-	if base := max(group.Status().Base, s.shard.RecoveredAt()); paxosgroup.Slot(from) <= base {
+	recovered := s.shard.RecoveredAt()
+	// After an adoption the stream stays, and may be complete. But the adopted commits are in no log, so it gets a gap too: the next
+	// slot has no transaction, because a term's opening comes first.
+	if recovered > 0 && len(s.shard.ContinuedClusterIDs()) > 0 {
+		recovered++
+	}
+	if base := max(group.Status().Base, recovered); paxosgroup.Slot(from) <= base {
 		return feed.Batch{}, &feed.CutError{Base: uint64(base)}
 	}
 	reader := shardlog.NewDatabaseReader(group, paxosgroup.Slot(from), entry.FirstDatabase)

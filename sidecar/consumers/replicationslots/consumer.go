@@ -12,6 +12,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/pgsession"
 	"quorate/replication/walsend"
+	"quorate/sidecar/cluster"
 	"quorate/sidecar/status/admin"
 	"quorate/tick"
 )
@@ -197,10 +198,19 @@ func (c *consumer) open(ctx context.Context, name string) (_ *reading, err error
 	return r, err
 }
 
+// adoptedAfter reports whether the recovery that has ended a former cluster id was an adoption with all members.
+func (s *Service) adoptedAfter(clusterID uint64) bool {
+	id, _ := s.cfg.Member.Current()
+	former, known := id.Predecessor(clusterID)
+	return known && former.ReplicasBelow == cluster.NobodyRetires
+}
+
 // readable says why a slot cannot be read in this region.
 func (s *Service) readable(slot *Slot) error {
 	const copyAgain = "Drop the slot, create it again, and copy the tables again."
 	switch {
+	case slot.ClusterID != s.cfg.ClusterID && s.adoptedAfter(slot.ClusterID):
+		return refuse(codeWrongState, copyAgain, "replication slot %q is lost: no database was sound, so the cluster adopted one, which may have transactions that are in no log", slot.Name)
 	case slot.ClusterID != s.cfg.ClusterID:
 		return refuse(codeWrongState, copyAgain, "replication slot %q is lost: the cluster was recovered from the loss of its majority, and its consumer may have transactions that the cluster lacks", slot.Name)
 	case slot.Lost && slot.ByNumber:

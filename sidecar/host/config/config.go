@@ -79,6 +79,7 @@ type Config struct {
 	TransactionLog TransactionLog `yaml:"transaction_log"`
 	Logging        Logging        `yaml:"logging"`
 
+	source    *source    // see Edited; nil without a file
 	directory *Directory // see Current
 	record    *Record    // that regions and shared settings were taken from
 	// keepsByDefault is the cluster's default of gateway.keep_sessions. All copies share it.

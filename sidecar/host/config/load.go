@@ -42,7 +42,11 @@ func Load(path string) (Config, error) {
 	if err != nil {
 		return Config{}, fmt.Errorf("read configuration: %w", err)
 	}
-	return Parse(path, text)
+	c, err := Parse(path, text)
+	if err == nil {
+		c.source = &source{path, text}
+	}
+	return c, err
 }
 
 // Parse is Load for text in memory; file is the name that faults use.

@@ -67,6 +67,7 @@ func Examine(ctx context.Context, s Subject, within time.Duration) *diagnosispb.
 		e.add(diagnosis.SeverityWarning, "overridden", fmt.Sprintf("region.yaml sets %s to %s, but the cluster record's %s is in force", d.Key, d.From, d.To),
 			"sudoedit /etc/quorate/region.yaml # remove the setting, or change it with paxosctl cluster set")
 	}
+	e.nextStart(cfg)
 	for _, dir := range cfg.Log.Directories() {
 		e.disk("the sidecar's log", dir, int64(cfg.Log.MaxBytes)-known.LogBytes, "the log may still grow by %s (log.max_bytes)")
 	}

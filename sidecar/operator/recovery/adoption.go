@@ -1,11 +1,13 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc/status"
 
@@ -24,11 +26,12 @@ type adoption struct {
 	Region       string
 	Database     pgserver.Adoption
 	AwaitsCopies bool
+	At           time.Time `json:",omitzero"`
 }
 
 // note puts the adoption into a survivor's next identity.
 func (a *adoption) note(next *cluster.Identity) {
-	next.Recovered.FromDatabase, next.Recovered.AwaitsCopies = a.Region, a.AwaitsCopies
+	next.Recovered.FromDatabase, next.Recovered.AwaitsCopies, next.Recovered.At = a.Region, a.AwaitsCopies, cmp.Or(a.At, time.Now().UTC())
 	if next.Region != a.Region {
 		return
 	}
@@ -43,7 +46,7 @@ func (a *adoption) note(next *cluster.Identity) {
 	}
 }
 
-// gatherPresent asks all members, and leaves out those that do not answer.
+// gatherPresent asks all members, and leaves out those that do not answer, or have missed an earlier adoption.
 func (c *Coordinator) gatherPresent(ctx context.Context) ([]*report, error) {
 	own, err := c.await(ctx, "", answerPatience, true, nil, nil)
 	if err != nil {
@@ -64,13 +67,22 @@ func (c *Coordinator) gatherPresent(ctx context.Context) ([]*report, error) {
 		})
 		asked, reports = append(asked, missing...), append(reports, slices.DeleteFunc(more, func(r *report) bool { return r == nil })...)
 	}
-	members := merge.Newest(merge.Main, holdersOf(reports)).Incoming()
+	reports = withoutPredecessors(reports)
+	members, clusterID := merge.Newest(merge.Main, holdersOf(reports)).Incoming(), reports[0].ClusterID
 	reports = slices.DeleteFunc(reports, func(r *report) bool {
 		_, member := members.Member(r.Replica)
-		return !member && r.ClusterID == own.ClusterID
+		return !member && r.ClusterID == clusterID
 	})
 	slices.SortFunc(reports, func(a, b *report) int { return strings.Compare(a.Name, b.Name) })
 	return reports, ctx.Err()
+}
+
+// withoutPredecessors leaves out the regions that have missed an adoption. They join again when a region has led.
+// One that has taken part is about to follow it, so it stays, and checkSurvivors refuses the plan.
+func withoutPredecessors(reports []*report) []*report {
+	return slices.DeleteFunc(slices.Clone(reports), func(r *report) bool {
+		return r.Phase == running && slices.ContainsFunc(reports, func(later *report) bool { return later.succeeds(r.ClusterID) && len(later.Recovered.Lost) == 0 })
+	})
 }
 
 func reportOf(reports []*report, name string) *report {
@@ -111,8 +123,8 @@ func (p *plan) adopt(reports []*report, complete bool) error {
 	s := p.summary
 	from := reportOf(reports, s.FromDatabase)
 	c := from.Candidate
-	standing := role.Standing{Defect: c.Defect, Intact: c.Intact, HoldsAll: true, Waited: true}
-	p.Adoption = &adoption{Region: from.Name, Database: c.Position, AwaitsCopies: s.unattended}
+	standing := role.Standing{Defect: c.Defect, Intact: c.Intact, HoldsAll: true, Waited: true, Unrivalled: len(p.rivals(reports)) == 0}
+	p.Adoption = &adoption{Region: from.Name, Database: c.Position, AwaitsCopies: s.unattended, At: time.Now().UTC()}
 	at := &p.Adoption.Database
 	at.Incarnation = pgserver.NewIncarnation()
 	hasWritten := false // after all that it has replayed
@@ -142,10 +154,18 @@ func (p *plan) adopt(reports []*report, complete bool) error {
 	if !complete {
 		s.Risks = append(s.Risks, fmt.Sprintf("commits that only %s have will be lost", strings.Join(s.Lost, ", ")))
 	}
-	if c.Defect == role.Shortfall || hasWritten && !c.Intact {
+	mayKeepVoid := c.Defect == role.Void || c.HasLed && !standing.HoldsAll
+	switch {
+	case c.Defect == role.Shortfall && !c.Restored:
+		p.harm = lacksAnything
+		s.Risks = append(s.Risks, fmt.Sprintf("acknowledged commits are lost if the database of %s was exchanged, restored or changed, as its region has found", from.Name))
+	case hasWritten && !c.Intact: // a follower replays all that a restore has taken from it
+		p.harm, p.skipped = skipsCommits, c.Doubtful
 		s.Risks = append(s.Risks, fmt.Sprintf("acknowledged commits are lost if the server of %s was restored to an earlier state, which Quorate cannot rule out", from.Name))
+	case mayKeepVoid:
+		p.harm = keepsVoid
 	}
-	if c.Defect == role.Void || c.HasLed && !standing.HoldsAll {
+	if mayKeepVoid {
 		s.Risks = append(s.Risks, fmt.Sprintf("%s may have commits of which clients were told that they had failed, and those count twice if the clients have repeated them", from.Name))
 	}
 	if len(s.Risks) == 0 { // no value of a sequence is unaccounted for
@@ -179,10 +199,20 @@ func pass(at *pgserver.Adoption, log paxosgroup.GroupID, slot paxosgroup.Slot) (
 	return before
 }
 
-// succeededError names the region that has led after one whose own log does not show that.
-type succeededError string
-
-func (e succeededError) Error() string { return "region " + string(e) + " has led since" }
+// rivals describes the other members whose databases may be sound, because they have not reported the contrary.
+func (p *plan) rivals(reports []*report) (rivals []string) {
+	from := reportOf(reports, p.summary.FromDatabase)
+	for _, name := range memberRegions(reports) {
+		switch r := reportOf(reports, name); {
+		case r == from || r == nil && slices.Contains(from.WithoutDatabase, name):
+		case r == nil:
+			rivals = append(rivals, name+" does not answer")
+		case !r.Witness && !r.Unsound:
+			rivals = append(rivals, name+" knows of no defect")
+		}
+	}
+	return rivals
+}
 
 // checkUnattended refuses what only an operator may decide, and an adoption that could not get its copies.
 func (p *plan) checkUnattended(standing role.Standing, reports []*report) error {
@@ -194,9 +224,11 @@ func (p *plan) checkUnattended(standing role.Standing, reports []*report) error 
 	}
 	switch {
 	case p.summary.LedLast != "":
-		return succeededError(p.summary.LedLast)
+		return fmt.Errorf("region %s has led since", p.summary.LedLast)
 	case len(p.summary.Risks) > 0:
 		return errors.New(p.summary.Loss())
+	case !standing.Unrivalled:
+		return fmt.Errorf("another region may have a sound database: %s. Start its sidecar and its server, and it takes over", strings.Join(p.rivals(reports), ", "))
 	case role.FateOf(standing) != role.Adopt:
 		return errors.New("it is not certain that this database has led last, and has run ever since")
 	case !role.MayFollowAdoption(databases, cluster.Durability(p.Members)):
@@ -220,7 +252,8 @@ func (c *Coordinator) cancelAdoption(ctx context.Context, own *report, adopted s
 	rep, err := c.await(ctx, adopted, answerPatience, false, nil, nil)
 	switch {
 	case err != nil:
-		return fmt.Errorf("%w. %s", inRegion(adopted, err), silentInCancel)
+		return fmt.Errorf("%w. Regions that have not written their new logs go on by themselves within %v. If others stay frozen, it may have switched already: "+
+			"start its sidecar, or plan with --from-database and another region", inRegion(adopted, err), adoptedSilentMax)
 	case rep.ClusterID != own.ClusterID || rep.Phase == switching:
 		return fmt.Errorf("the recovery from the database of %s is decided, and stays", adopted)
 	case rep.Phase != running:

@@ -11,7 +11,7 @@ import (
 	"quorate/sidecar/postgres/pgserver"
 )
 
-// stranded returns the reports of two regions of three. The database of r1, incarnation 7, has led last and has written slot 10.
+// stranded returns the reports of two regions of three, of which the third has no database. The database of r1, incarnation 7, has led last and has written slot 10.
 func stranded() []*report {
 	members := paxosgroup.Membership{NextID: 4}
 	var reports []*report
@@ -23,7 +23,7 @@ func stranded() []*report {
 		log := &merge.Log{Chosen: 10, Membership: members, Judge: judge, Wrote: merge.Wrote{7: 10}}
 		reports = append(reports, &report{Holder: merge.Holder{Name: m.Region, Logs: map[paxosgroup.GroupID]*merge.Log{merge.Main: log}}, Replica: m.ID, Adopts: true})
 	}
-	reports[0].Database = true
+	reports[0].Database, reports[0].WithoutDatabase, reports[1].Unsound = true, []string{"r3"}, true
 	reports[0].Candidate = &candidate{Position: pgserver.Adoption{Former: 7, First: 3, Further: map[string]paxosgroup.Slot{"shop": 2}}, Defect: role.Surplus, Intact: true, HasLed: true}
 	return reports
 }
@@ -45,7 +45,7 @@ func TestRegionThatHasLedSinceIsNamed(t *testing.T) {
 	reports := stranded()
 	reports[1].Logs[merge.Main].Chosen = 11
 	reports[1].Logs[merge.Main].Judge = paxosgroup.Judge{Term: paxosgroup.Ballot{Counter: 2, Replica: 2}, Incarnation: 8}
-	if _, err := (&Coordinator{}).plan(t.Context(), Options{FromDatabase: "r1", unattended: true}, reports); err != succeededError("r2") {
+	if _, err := (&Coordinator{}).plan(t.Context(), Options{FromDatabase: "r1", unattended: true}, reports); err == nil || !strings.Contains(err.Error(), "r2 has led since") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -66,11 +66,18 @@ func TestWhatAnAdoptionRisks(t *testing.T) {
 		"its server has changed":               {change: func(r []*report) { r[0].Candidate.Defect = role.Shortfall }, risk: "restored"},
 		"it has void commits":                  {change: func(r []*report) { r[0].Candidate.Defect = role.Void }, risk: "had failed"},
 		"the absent region may have led since": {change: succeeded, risk: "had failed"},
-		"the other region is a witness":        {change: func(r []*report) { r[1].Witness = true }},
-		"the other region is another replica":  {change: func(r []*report) { r[1].Replica = 9 }, refusal: "no quorum"},
-		"a region takes writes":                {change: func(r []*report) { r[1].Writable = true }, refusal: "takes writes"},
-		"a region runs an older version":       {change: func(r []*report) { r[1].Adopts = false }, refusal: "upgrade its sidecar"},
-		"its position is lost":                 {change: func(r []*report) { succeeded(r); r[0].Candidate.Unplaced = true }, refusal: "replication origin"},
+		"a region with a database is silent":   {change: func(r []*report) { r[0].WithoutDatabase = nil }},
+		"the other database may be sound":      {change: func(r []*report) { r[1].Unsound = false }},
+		"it is an exchanged follower":          {change: func(r []*report) { r[0].Candidate.Defect, r[0].Candidate.Position.First = role.Shortfall, 10 }, risk: "exchanged"},
+		"it is a restored follower": {change: func(r []*report) {
+			c := r[0].Candidate
+			c.Defect, c.Restored, c.Intact, c.Position.First = role.Shortfall, true, false, 10
+		}},
+		"the other region is a witness":       {change: func(r []*report) { r[1].Witness = true }},
+		"the other region is another replica": {change: func(r []*report) { r[1].Replica = 9 }, refusal: "no quorum"},
+		"a region takes writes":               {change: func(r []*report) { r[1].Writable = true }, refusal: "takes writes"},
+		"a region runs an older version":      {change: func(r []*report) { r[1].Adopts = false }, refusal: "upgrade its sidecar"},
+		"its position is lost":                {change: func(r []*report) { succeeded(r); r[0].Candidate.Unplaced = true }, refusal: "replication origin"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			plan := func(unattended bool) (*plan, error) {
@@ -88,5 +95,23 @@ func TestWhatAnAdoptionRisks(t *testing.T) {
 				t.Errorf("the loss is %q, want one with %q", p.summary.Loss(), c.risk)
 			}
 		})
+	}
+}
+
+func TestRegionThatMissedAnAdoptionIsAbsent(t *testing.T) {
+	adopted := &cluster.Recovered{Former: []uint64{1}, FromDatabase: "r1"}
+	for _, c := range []struct {
+		name      string
+		phase     phase
+		recovered *cluster.Recovered
+		stays     bool
+	}{
+		{"it has missed the adoption", running, adopted, false},
+		{"it is about to follow", prepared, adopted, true},
+		{"it was called lost", running, &cluster.Recovered{Former: []uint64{1}, Lost: []string{"r3"}}, true},
+	} {
+		if got := withoutPredecessors([]*report{{ClusterID: 1, Phase: c.phase}, {ClusterID: 2, Recovered: c.recovered}}); (len(got) == 2) != c.stays {
+			t.Errorf("%s: %d reports stay", c.name, len(got))
+		}
 	}
 }

@@ -168,9 +168,17 @@ func (c *Coordinator) Plan(ctx context.Context, o Options) (*Summary, error) {
 		return nil, err
 	}
 	p, err := c.plan(ctx, o, reports)
+	var choices []Choice
+	if o.FromDatabase != "" && !o.unattended && !slices.ContainsFunc(reports, func(r *report) bool { return r.Writable }) {
+		choices = c.choices(ctx, o, reports)
+	}
+	if other := best(choices); err != nil && other != "" && other != o.FromDatabase {
+		err = fmt.Errorf("%w\nThe database that loses least is that of %s: plan with --from-database %[2]s", err, other)
+	}
 	if err != nil {
 		return nil, err
 	}
+	p.summary.Choices, p.summary.Best = choices, best(choices)
 	p.warnOfSuccessors(ctx)
 	return p.summary, nil
 }

@@ -24,6 +24,8 @@
 //     refused to continue.
 //   - An adoption that calls nobody lost freezes a quorum, so the old cluster chooses nothing more. The adopted
 //     region is frozen first, and only its switch decides.
-//   - Without an operator a database is adopted only if role.FateOf says so of the frozen logs.
+//   - Without an operator a database is adopted only if role.FateOf says so of the frozen logs. Each other
+//     region with a database is frozen too, and has reported that this is defective or empty.
+//   - A region leaves an adoption by itself only before it has sealed new logs.
 //   - A retired region never takes part again, and keeps its database closed.
 package recovery

@@ -156,6 +156,10 @@ func nextIdentity(id *cluster.Identity, hasDatabase bool, d *decision, abandoned
 	if before := id.Recovered; before != nil {
 		next.Recovered.Former = slices.Concat(before.Former, next.Recovered.Former)
 		next.Recovered.Hidden = slices.Concat(before.Hidden, d.Lost)
+		next.Recovered.Continued = before.Continued
+	}
+	if next.Recovered.Continued = slices.Concat(next.Recovered.Continued, []uint64{id.ClusterID}); len(d.Lost) > 0 {
+		next.Recovered.Continued = nil
 	}
 	for _, g := range slices.Sorted(maps.Keys(d.Shards)) {
 		if s := d.Plan.Shard(g); s != nil && !s.Unmade {

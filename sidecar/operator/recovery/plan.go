@@ -22,6 +22,9 @@ type plan struct {
 	summary *Summary
 	holders []merge.Holder
 	archive *backup.Log // nil if the store is not read
+
+	harm    harm   // of an adoption
+	skipped uint64 // see Choice
 }
 
 func namesOf(reports []*report) (names []string) {

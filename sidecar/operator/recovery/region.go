@@ -44,9 +44,9 @@ type Config struct {
 type Running interface {
 	Standing() role.Standing
 	Writable() bool
-	// NoteUnadopted says why the cluster does not go on with the database by itself. successor is the
-	// region that has led since; empty: none.
-	NoteUnadopted(why error, successor string)
+	AwaitsCopy() bool
+	// NoteUnadopted says why the cluster does not go on with the database by itself, and whose database loses least. Each may be empty.
+	NoteUnadopted(why, best string)
 }
 
 // Region is one sidecar's part in a recovery, during one run.
@@ -54,14 +54,19 @@ type Region struct {
 	cfg   Config
 	apart bool // this run takes no part in the cluster
 
+	examining sync.Mutex // held while the database is open for an examination
+
 	working  sync.Mutex // held during a step or a survey; taken before mu
 	scanners map[paxosgroup.GroupID]*scanner
+	counted  countedFor // see countDoubtful
+	doubtful uint64
 	draft    *draft // nil unless new logs are being written
 
-	mu    sync.Mutex
-	state state
-	log   Log     // nil until Run
-	part  Running // nil until Run, and in a run that is apart
+	mu      sync.Mutex
+	state   state
+	log     Log       // nil until Run
+	stepped time.Time // see noteStep
+	part    Running   // nil until Run, and in a run that is apart
 }
 
 // Open reads how far the region is. It starts nothing.
@@ -73,7 +78,7 @@ func Open(cfg Config) (*Region, error) {
 	if id, _ := cfg.Member.Current(); s.Phase != running && (id == nil || id.ClusterID != s.ClusterID) {
 		return nil, fmt.Errorf("%s in data_dir %s does not belong to %s: move data_dir and the log away, and the region joins as a new replica", stateFile, cfg.Region.DataDir, cluster.IdentityFile)
 	}
-	return &Region{cfg: cfg, state: s, apart: s.Phase != running, scanners: map[paxosgroup.GroupID]*scanner{}}, nil
+	return &Region{cfg: cfg, state: s, apart: s.Phase != running, stepped: time.Now(), scanners: map[paxosgroup.GroupID]*scanner{}}, nil
 }
 
 // Apart says why this run must take no part in the cluster; empty if it may.
@@ -84,7 +89,7 @@ func (r *Region) Apart() string {
 	case s.Phase == retired:
 		return "retired: the cluster was recovered without this region. Its database is closed, and may hold commits that the cluster lost. Take it out of the applications' lists of hosts. To use the machine again, move region.yaml, data_dir and the log away, empty the database, and add it as a new region"
 	case s.FromDatabase != "":
-		return fmt.Sprintf("frozen for a recovery from the database of %s: if this lasts, repeat paxosctl recover apply, or run paxosctl recover cancel", s.FromDatabase)
+		return fmt.Sprintf("frozen for a recovery from the database of %s: if this lasts, repeat paxosctl recover apply, or run paxosctl recover cancel. If %[1]s is lost, plan with --from-database and another region", s.FromDatabase)
 	default:
 		return fmt.Sprintf("frozen for a recovery from the loss of %s: repeat paxosctl recover apply, or run paxosctl recover cancel", strings.Join(s.Lost, ", "))
 	}
@@ -144,11 +149,11 @@ func (r *Region) Run(ctx context.Context, log Log, part Running) error {
 	var adopting sync.WaitGroup
 	defer adopting.Wait()
 	adopting.Go(func() { r.adoptUnattended(ctx) })
-	told := ""
+	told, heard := "", time.Now()
 	for {
 		var err error
 		if s, _ := r.now(); s.Phase != retired {
-			err = errors.Join(r.followSuccessor(ctx), r.followCancellation(ctx))
+			err = errors.Join(r.followSuccessor(ctx), r.followCancellation(ctx, &heard))
 		} else if r.apart && r.cfg.Database != nil {
 			err = r.cfg.Database.ShutOut(ctx) // again and again: the server may start later, or be restored
 		}

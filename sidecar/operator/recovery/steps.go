@@ -35,6 +35,7 @@ var errTakenOver = errors.New("another paxosctl recover has taken over")
 func (r *Region) step(t *recoverypb.Target, do func(state, Log) error) error {
 	r.working.Lock()
 	defer r.working.Unlock()
+	defer r.noteStep()
 	s, log, err := r.checkCluster(t)
 	switch {
 	case err != nil:
@@ -53,6 +54,7 @@ func (r *Region) freeze(req *recoverypb.FreezeRequest) error { return r.freezeAs
 func (r *Region) freezeAs(req *recoverypb.FreezeRequest, unattended bool) error {
 	r.working.Lock()
 	defer r.working.Unlock()
+	defer r.noteStep()
 	s, _, err := r.checkCluster(req.Target)
 	switch {
 	case err != nil:
@@ -181,15 +183,18 @@ func (r *Region) switchTo(t *recoverypb.Target) error {
 }
 
 func (r *Region) cancel(t *recoverypb.Target) error {
-	return r.step(t, func(state, Log) error {
-		r.dropDraft()
-		if err := r.set(state{}); err != nil {
-			return err
-		}
-		defer r.cfg.Restart()
-		r.cfg.Logger.Warn("recovery: cancelled")
-		return removeNewLog(r.cfg.Region.Log)
-	})
+	return r.step(t, func(state, Log) error { return r.thaw() })
+}
+
+// thaw has the region go on with its old logs. The caller holds working.
+func (r *Region) thaw() error {
+	r.dropDraft()
+	if err := r.set(state{}); err != nil {
+		return err
+	}
+	defer r.cfg.Restart()
+	r.cfg.Logger.Warn("recovery: cancelled")
+	return removeNewLog(r.cfg.Region.Log)
 }
 
 func (r *Region) read(req *recoverypb.ReadRequest) (*recoverypb.ReadReply, error) {

@@ -47,6 +47,9 @@ type Summary struct {
 	LedLast string `json:"led_last,omitempty"`
 	// Unapplied counts the slots that the adopted database has yet to replay.
 	Unapplied uint64 `json:"unapplied,omitempty"`
+	// Choices are the databases of all regions that answer, in the order of what they lose. Best is the region of the first.
+	Choices []Choice `json:"choices,omitempty"`
+	Best    string   `json:"best,omitempty"`
 }
 
 // Loss says what the operator must accept; empty: nothing that was acknowledged is lost.
@@ -168,6 +171,9 @@ func (s *Summary) Text() string {
 	}
 	encoded, _ := json.Marshal(s) // it has only strings, numbers and times
 	effects := "replication slots are lost; the change feed begins again"
+	if lost == "" {
+		effects = "replication slots are lost; the change feed gets a gap; the backup store gets a new archive"
+	}
 	if s.SequenceMargin > 0 {
 		effects = fmt.Sprintf("each sequence skips up to %d values; %s", s.SequenceMargin, effects)
 	}
@@ -189,8 +195,14 @@ func (s *Summary) adoptionText() (lines []string) {
 	for _, risk := range s.Risks {
 		lines = append(lines, "WARNING: "+risk)
 	}
-	if len(s.Risks) > 0 && s.LedLast != "" {
-		lines = append(lines, fmt.Sprintf("%s has led last: prefer its database, if it has one", s.LedLast))
+	if len(s.Choices) > 0 {
+		lines = append(lines, "the databases, the best one first:")
+	}
+	for _, choice := range s.Choices {
+		lines = append(lines, "  "+choice.String())
+	}
+	if own := slices.IndexFunc(s.Choices, func(c Choice) bool { return c.Region == s.FromDatabase }); own > 0 && s.Choices[own].harm > harmless {
+		lines = append(lines, fmt.Sprintf("prefer the database of %s: plan with --from-database %[1]s", s.Best))
 	}
 	if len(s.Absent) > 0 {
 		lines = append(lines, fmt.Sprintf("no answer from %s: each joins again, and is seeded, when it is back", strings.Join(s.Absent, ", ")))

@@ -17,6 +17,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/replay"
 	"quorate/sidecar/cluster"
+	"quorate/sidecar/host/config"
 	"quorate/sidecar/operator/recovery/merge"
 	"quorate/sidecar/operator/recovery/recoverypb"
 	"quorate/sidecar/postgres/pgserver"
@@ -40,10 +41,12 @@ type report struct {
 	Lost      []string // according to that attempt
 	MaySwitch []string // see state
 
-	Adopts       bool       // its version can adopt a database
-	FromDatabase string     // according to that attempt
-	Writable     bool       // it takes the writes of main
-	Candidate    *candidate // its database, if the survey has asked for that
+	Adopts          bool       // its version can adopt a database
+	FromDatabase    string     // according to that attempt
+	Writable        bool       // it takes the writes of main
+	Candidate       *candidate // its database, if the survey has asked for that
+	Unsound         bool       // its database is defective or empty; false also if that is not known
+	WithoutDatabase []string   `json:",omitempty"` // the regions that have none, according to its configuration
 
 	Shards    map[paxosgroup.GroupID]string
 	Links     links    // none from an older sidecar
@@ -79,6 +82,8 @@ func (r *Region) survey(ctx context.Context, req *recoverypb.SurveyRequest) (*re
 	for _, shard := range id.Shards {
 		rep.Shards[paxosgroup.GroupID(shard.Number)] = shard.Name
 	}
+	defer r.noteStep()
+	rep.WithoutDatabase = cfg.Current().Names(func(x config.Region) bool { return !x.HasDatabase() })
 	// The database comes first, so that it is not found ahead of a log that still grows.
 	var err error
 	switch {
@@ -89,7 +94,11 @@ func (r *Region) survey(ctx context.Context, req *recoverypb.SurveyRequest) (*re
 		if rep.Candidate, err = r.examine(ctx, id); err == nil {
 			rep.Applied = furthest(rep.Candidate.Position)
 		}
+		if err == nil && !rep.Candidate.Intact {
+			err = r.countDoubtful(rep.Candidate)
+		}
 	default:
+		rep.Unsound = r.isUnsound(ctx, id)
 		err = errors.New("the cluster goes on with the database of " + req.FromDatabase)
 	}
 	if rep.Database = !rep.Witness && err == nil; err != nil {
@@ -183,6 +192,8 @@ func (r *Region) applied(ctx context.Context, id *cluster.Identity) (map[paxosgr
 	return furthest(at), nil
 }
 
+var errUnseeded = errors.New("it has not been seeded")
+
 // position returns how far replay is in each database and each log. It names no new incarnation.
 func (r *Region) position(ctx context.Context, conn *pgx.Conn, id *cluster.Identity) (at pgserver.Adoption, err error) {
 	st, err := r.cfg.Database.ReadState(ctx, conn)
@@ -190,7 +201,7 @@ func (r *Region) position(ctx context.Context, conn *pgx.Conn, id *cluster.Ident
 		return at, err
 	}
 	if at.Former = st.Incarnation; at.Former == 0 {
-		return at, errors.New("it has not been seeded")
+		return at, errUnseeded
 	}
 	first, err := replay.Progress(ctx, conn, st.Origin(), true)
 	if err != nil {

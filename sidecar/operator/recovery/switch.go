@@ -50,8 +50,13 @@ func CompleteSwitch(cfg *config.Config) error {
 // switchSteps lists what is left to do. A crash may come in any step, which is then repeated.
 func switchSteps(cfg *config.Config, s state) (steps []func() error) {
 	beginAnew := []func() error{
-		// The embedded NATS servers belong to the former cluster too.
-		func() error { return os.RemoveAll(filepath.Join(cfg.DataDir, "nats")) },
+		func() error {
+			// After an adoption that has called nobody lost, the embedded NATS servers are the same, and all that they have published holds.
+			if s.Phase == rejoining || len(s.Next.Recovered.ContinuedIDs()) > 0 {
+				return nil
+			}
+			return os.RemoveAll(filepath.Join(cfg.DataDir, "nats"))
+		},
 		func() error { return cluster.BeginAnew(cfg.DataDir, s.Next) },
 		func() error { return state{}.save(cfg.DataDir) },
 	}

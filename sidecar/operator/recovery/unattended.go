@@ -2,7 +2,6 @@ package recovery
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"math/rand/v2"
 	"net"
@@ -20,6 +19,8 @@ import (
 const (
 	// planAgain is the pause after a plan that was refused.
 	planAgain = 5 * time.Second
+	// adviceKept is how long the choice of the best database counts. To make it, each region opens its database to superusers.
+	adviceKept = 2 * time.Minute
 	// attemptAgain is the pause after an attempt that has failed, because each one restarts the sidecars.
 	attemptAgain = 20 * time.Second
 	// attemptWithin bounds an attempt, which copies each log.
@@ -27,7 +28,7 @@ const (
 )
 
 // adoptUnattended does what paxosctl recover --from-database does, if this region's database is the last good one.
-// It returns when ctx or the run has ended.
+// Otherwise it finds the database that HEALTH names to the operator. It returns when ctx or the run has ended.
 func (r *Region) adoptUnattended(ctx context.Context) {
 	if s, _ := r.now(); r.apart {
 		if s.Unattended {
@@ -35,22 +36,47 @@ func (r *Region) adoptUnattended(ctx context.Context) {
 		}
 		return
 	}
-	told := ""
+	var told advice
 	for pause := tick.Idle; r.cfg.Database != nil && tick.Wait(ctx, pause) == nil; {
-		if pause = tick.Idle; role.FateOf(r.running().Standing()) != role.Adopt || time.Since(*r.cfg.Failed) < attemptAgain {
+		standing := r.running().Standing()
+		if pause = tick.Idle; !standing.Waited {
+			told = advice{}
 			continue
 		}
-		err := r.beginUnattended(ctx)
-		if err == nil {
-			return
+		why := told.why
+		standing.Unrivalled = true // the plan finds that out
+		if role.FateOf(standing) == role.Adopt && time.Since(*r.cfg.Failed) >= attemptAgain {
+			err := r.beginUnattended(ctx)
+			if err == nil || ctx.Err() != nil {
+				return
+			}
+			if pause, why = planAgain, err.Error(); why != told.why {
+				r.cfg.Logger.Error("the cluster cannot go on with this database by itself, retrying: paxosctl recover plan --from-database shows what an operator can do", "err", err)
+			}
 		}
-		if pause = planAgain; ctx.Err() == nil && err.Error() != told {
-			told = err.Error()
-			successor, _ := errors.AsType[succeededError](err)
-			r.running().NoteUnadopted(err, string(successor))
-			r.cfg.Logger.Error("the cluster cannot go on with this database by itself, retrying: paxosctl recover plan --from-database shows what an operator can do", "err", err)
+		if why != told.why || time.Now().After(told.until) {
+			told = r.advise(ctx, why)
 		}
+		r.running().NoteUnadopted(told.why, told.best)
 	}
+}
+
+// advice is what HEALTH tells an operator: see Running.NoteUnadopted.
+type advice struct {
+	why, best string
+	until     time.Time
+}
+
+func (r *Region) advise(ctx context.Context, why string) advice {
+	a := advice{why: why}
+	err := r.coordinate(ctx, func(ctx context.Context, c *Coordinator) (err error) {
+		a.best, err = c.bestDatabase(ctx, r.cfg.Region.Region)
+		return err
+	})
+	if a.until = time.Now().Add(adviceKept); err != nil || a.best == "" {
+		a.until = time.Now().Add(planAgain)
+	}
+	return a
 }
 
 func (r *Region) unattendedOptions() Options {
@@ -105,27 +131,6 @@ func (r *Region) coordinate(ctx context.Context, do func(context.Context, *Coord
 	}
 	defer conn.Close()
 	return do(ctx, &Coordinator{Conn: conn, Say: func(step string) { r.cfg.Logger.Info("recovery", "step", step) }})
-}
-
-// followCancellation lets a region that is frozen for an adoption go on in the old cluster, if the adopted region does.
-// That one is frozen before all others, and switches before them.
-func (r *Region) followCancellation(ctx context.Context) error {
-	s, _ := r.now()
-	if !r.apart || s.Phase != frozen && s.Phase != prepared || s.FromDatabase == "" || s.FromDatabase == r.cfg.Region.Region {
-		return nil
-	}
-	conn, err := r.cfg.Peers.Conn(s.FromDatabase)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, askWithin)
-	defer cancel()
-	reply, err := recoverypb.NewRecoveryClient(conn).Survey(ctx, &recoverypb.SurveyRequest{})
-	var there report
-	if err != nil || json.Unmarshal(reply.Report, &there) != nil || there.ClusterID != s.ClusterID || there.Phase != running {
-		return nil // it is asked again
-	}
-	return r.cancel(&recoverypb.Target{ClusterId: s.ClusterID, Attempt: s.Attempt})
 }
 
 // rejoin makes a region that has missed an adoption a new replica of the recovered cluster. The caller holds working.

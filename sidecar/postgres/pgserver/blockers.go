@@ -2,10 +2,12 @@ package pgserver
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/pgsession"
 	"quorate/sidecar/postgres/pgserver/purpose"
 )
 
@@ -15,44 +17,91 @@ import (
 const (
 	// queuedMax is how long a statement may keep commits waiting while it only waits for a lock itself.
 	queuedMax = time.Second
-	// blockedReported is how long a session may keep commits waiting before BreakDeadlocks reports it.
+	// holdingMax is how long one may that has its lock. With the period of the check, it gives way within three seconds.
+	holdingMax = 2 * time.Second
+	// blockedReported is how long a process that is no client's may keep commits waiting before BreakDeadlocks reports it.
 	blockedReported = 3 * time.Second
 )
 
-// Blocker is a client's session whose lock keeps all commits waiting.
+// Blocker is a process whose lock keeps all commits waiting.
 type Blocker struct {
 	Process     int
 	Application string
 }
 
-// blockers lists the clients for whose locks a walsender or the vetting has waited for $2 while a COMMIT waits, with the
-// length of that wait. It cancels the statements of those that have waited as long for a lock themselves: nobody can
-// tell when they will get on. Like deadlocked it reads no catalog, and cancels outside the WHERE clause. It looks once
-// more just before, because a statement that has got its lock may be in COMMIT by then.
-var blockers = `WITH session AS MATERIALIZED (SELECT pid, application_name, backend_type, wait_event FROM pg_stat_get_activity(NULL)),
-	queued AS MATERIALIZED (SELECT pid, clock_timestamp() - waitstart AS waited FROM pg_lock_status()
-		WHERE NOT granted AND waitstart <= clock_timestamp() - $2::interval AND EXISTS (SELECT FROM session WHERE wait_event = 'SyncRep')),
+// blockers lists the processes for whose locks the sidecar has waited for $2, with the length of that wait. While a COMMIT
+// waits, that concerns each lock of a walsender or the vetting, and the catalogs for the sessions that the vetting borrows in
+// further databases. During a change of role ($3) it concerns the catalogs for all of the sidecar's sessions.
+//
+// It cancels the statements of those that have waited as long for a lock themselves: nobody can tell when they will get on.
+// It looks once more just before, because a statement that has got its lock may be in COMMIT by then. For the same reason
+// it does not cancel the others, but terminates them, if they are among $4. Like deadlocked it reads no catalog, and
+// sends signals outside the WHERE clause.
+var blockers = `WITH session AS MATERIALIZED (SELECT pid, ` + pgsession.Name + ` AS name, application_name, backend_type, wait_event FROM pg_stat_get_activity(NULL) t),
+	queued AS MATERIALIZED (SELECT pid, clock_timestamp() - waitstart AS waited, locktype = 'relation' AND relation < 16384 AS catalog FROM pg_lock_status()
+		WHERE NOT granted AND waitstart <= clock_timestamp() - $2::interval AND ($3::bool OR EXISTS (SELECT FROM session WHERE wait_event = 'SyncRep'))),
 	blocking AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid, waited FROM queued JOIN session USING (pid)
-		WHERE backend_type = 'walsender' AND application_name IN ($1, $1 || ' ` + purpose.Stream.String() + `') OR starts_with(application_name, $1 || ' ` + purpose.Vetting.String() + `')),
-	clients AS MATERIALIZED (SELECT pid, application_name, max(waited) AS waited FROM blocking JOIN session USING (pid)
-		WHERE split_part(application_name, ' ', 1) <> $1 GROUP BY pid, application_name ORDER BY pid)
-	SELECT pid, application_name, waited, CASE WHEN pid NOT IN (SELECT pid FROM queued) THEN false
-		WHEN cardinality(pg_blocking_pids(pid)) > 0 THEN pg_cancel_backend(pid) ELSE false END FROM clients`
+		WHERE backend_type = 'walsender' AND application_name IN ($1, $1 || ' ` + purpose.Stream.String() + `') OR starts_with(application_name, $1 || ' ` + purpose.Vetting.String() + `')
+			OR catalog AND (application_name IN ($1 || ' ` + purpose.Sequences.String() + `', $1 || ' ` + purpose.Upkeep.String() + `') OR $3 AND split_part(application_name, ' ', 1) = $1)),
+	others AS MATERIALIZED (SELECT pid, name, application_name, backend_type = 'client backend' AS client, max(waited) AS waited FROM blocking JOIN session USING (pid)
+		WHERE split_part(application_name, ' ', 1) <> $1 GROUP BY 1, 2, 3, 4 ORDER BY pid)
+	SELECT pid, name, application_name, client, waited, CASE WHEN name = ANY ($4::text[]) THEN pg_terminate_backend(pid) WHEN pid NOT IN (SELECT pid FROM queued) THEN false
+		WHEN cardinality(pg_blocking_pids(pid)) > 0 THEN pg_cancel_backend(pid) ELSE false END FROM others`
 
-// passBlockers runs the query blockers, and returns the sessions that stay in the way.
+// blocking is a row of blockers.
+type blocking struct {
+	Blocker
+	name              string // see pgsession.Name
+	client, signalled bool
+	waited            time.Duration
+}
+
+// findBlockers runs the query blockers, which terminates some sessions if they are still in the way.
+func (db *Server) findBlockers(ctx context.Context, conn *pgx.Conn, terminate []string) ([]blocking, error) {
+	rows, _ := conn.Query(ctx, blockers, db.app, queuedMax, db.isHurried(), terminate) // CollectRows returns the error.
+	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (b blocking, err error) {
+		err = row.Scan(&b.Process, &b.name, &b.Application, &b.client, &b.waited, &b.signalled)
+		return b, err
+	})
+}
+
+// passBlockers has clients give way, and returns the processes that stay in the way.
 func (db *Server) passBlockers(ctx context.Context, conn *pgx.Conn) (staying []Blocker, err error) {
-	var b Blocker
-	var waited time.Duration
-	var cancelled bool
-	rows, _ := conn.Query(ctx, blockers, db.app, queuedMax) // ForEachRow returns the error.
-	_, err = pgx.ForEachRow(rows, []any{&b.Process, &b.Application, &waited, &cancelled}, func() error {
-		if cancelled {
+	found, err := db.findBlockers(ctx, conn, nil)
+	var holders []string
+	for _, b := range found {
+		switch {
+		case b.signalled:
 			db.log.Warn("cancelled a statement that kept all commits waiting: it held or awaited a lock on a system catalog, and waited for another session. Repeat it when that session has ended",
 				"pid", b.Process, "application", b.Application)
-		} else if waited >= blockedReported {
-			staying = append(staying, b)
+		case b.client && b.waited >= holdingMax:
+			holders = append(holders, b.name)
 		}
-		return nil
-	})
+		if !b.signalled && b.waited >= blockedReported {
+			staying = append(staying, b.Blocker)
+		}
+	}
+	if len(holders) == 0 {
+		return staying, err
+	}
+	done := pgsession.Interrupt(ctx) // one of them may be in COMMIT
+	found, err = db.findBlockers(ctx, conn, holders)
+	var ended []string
+	for _, b := range found {
+		if b.signalled && slices.Contains(holders, b.name) {
+			ended = append(ended, b.name)
+			db.log.Warn("terminated a session whose lock on a system catalog kept all commits or a change of leader waiting: repeat its work when no client commits",
+				"pid", b.Process, "application", b.Application)
+		}
+	}
+	done(ended)
 	return staying, err
+}
+
+// HurryWhile has BreakDeadlocks clear the way for all of the sidecar's sessions while changesRole reports true.
+func (db *Server) HurryWhile(changesRole func() bool) { db.hurried.Store(&changesRole) }
+
+func (db *Server) isHurried() bool {
+	changesRole := db.hurried.Load()
+	return changesRole != nil && (*changesRole)()
 }

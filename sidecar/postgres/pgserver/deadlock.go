@@ -156,7 +156,7 @@ func (db *Server) BreakDeadlocks(ctx context.Context, report func([]Blocker)) {
 		defer func() { report(staying) }()
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
-		quiet := again == deadlocksEvery && !checked.IsZero() && !conn.IsClosed() && db.noCommitWaits(ctx)
+		quiet := again == deadlocksEvery && !checked.IsZero() && !conn.IsClosed() && !db.isHurried() && db.noCommitWaits(ctx)
 		if quiet && time.Since(checked) < deadlocksSkippedMax {
 			return db.readWaits(ctx, conn)
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"quorate/replication/globals"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/host/socket"
 	"quorate/sidecar/postgres/pgserver/purpose"
@@ -90,7 +91,7 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 					(SELECT string_agg(concat(d.oid, d.datname, d.datallowconn, d.datconnlimit, has_database_privilege(r.oid, d.oid, 'CONNECT')), ',' ORDER BY d.oid) FROM pg_database d)), 0)::text ELSE '' END,
 				hashtextextended(concat((SELECT string_agg(c, ',' ORDER BY s.setrole <> 0, s.setdatabase <> 0, c COLLATE "C") FROM pg_db_role_setting s, unnest(s.setconfig) c
 					WHERE s.setrole IN (0, r.oid) AND s.setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = $4))
-					AND (c NOT LIKE 'quorate.%' OR c ~ '^quorate[.](shard|commit)='))), 0)::text, -- the others are marks of one server
+					AND NOT starts_with(c, '`+globals.ReadOnlyOverride+`') AND (c NOT LIKE 'quorate.%' OR c ~ '^quorate[.](shard|commit)='))), 0)::text, -- the others are marks of one server
 				`+roleDefault("$5")+`, `+roleDefault("'quorate.read'")+`
 			FROM (VALUES (true)) one LEFT JOIN pg_authid r ON r.rolname = $1`, role, iterationsDefault, login, db.DatabaseName(), config.KeepSetting).
 			Scan(&exists, &stored, &expired, &iterations, &digest, &defaults, &keep, &read)

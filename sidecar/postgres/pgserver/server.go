@@ -52,11 +52,12 @@ type common struct {
 	Catalogs activity.Gauge // the same, of changes of the catalogs alone
 	gauges   sync.Map       // see GaugeOf
 
-	version  atomic.Pointer[string]    // of the server, once it has been reached
-	broken   atomic.Uint64             // sessions that BreakDeadlocks ended
-	main     atomic.Pointer[string]    // id of the server's main process, if this machine shows it
-	answered atomic.Pointer[time.Time] // see Answered
-	passed   atomic.Int64              // start time of the server for which PassLostIDs has run, in Unix microseconds
+	version  atomic.Pointer[string]      // of the server, once it has been reached
+	broken   atomic.Uint64               // sessions that BreakDeadlocks ended
+	main     atomic.Pointer[string]      // id of the server's main process, if this machine shows it
+	answered atomic.Pointer[time.Time]   // see Answered
+	hurried  atomic.Pointer[func() bool] // see HurryWhile
+	passed   atomic.Int64                // start time of the server for which PassLostIDs has run, in Unix microseconds
 
 	waits   waits            // see Activity
 	commits chan commitsSeen // holds the last call of NoteCommits, until BreakDeadlocks takes it

@@ -18,6 +18,13 @@ type Mark struct {
 	System      string                 `json:"system"`      // the server's system identifier
 	Timeline    string                 `json:"timeline"`    // timeline of its WAL, as in file names
 	Publication string                 `json:"publication"` // its oid and what it publishes; empty: there is no publication
+	// A copy of the database has all of its records, and the position of replay belongs to the server. So only these tell it from
+	// the database itself. They are empty in the mark of an earlier version.
+	Database uint32 `json:"database,omitempty"` // its oid
+	// A copy can be given that oid too, but its directory is newer. The time counts only at the same Place, because a
+	// server's files may be moved while it is down.
+	Place   string `json:"place,omitempty"` // the server's start, and the database's directory
+	Created string `json:"created,omitempty"`
 }
 
 // PublicationMark is a query that describes the publication $1. The owner is not
@@ -36,8 +43,11 @@ func ReadPublication(ctx context.Context, conn *pgx.Conn) (mark string, err erro
 // ReadMark returns the current mark.
 func ReadMark(ctx context.Context, conn *pgx.Conn, inc paxosgroup.Incarnation) (Mark, error) {
 	m := Mark{Incarnation: inc}
-	err := conn.QueryRow(ctx, `SELECT (SELECT system_identifier::text FROM pg_control_system()), left(pg_walfile_name(pg_current_wal_lsn()), 8), `+PublicationMark,
-		catalog.DefaultPublication).Scan(&m.System, &m.Timeline, &m.Publication)
+	err := conn.QueryRow(ctx, `SELECT (SELECT system_identifier::text FROM pg_control_system()), left(pg_walfile_name(pg_current_wal_lsn()), 8), `+PublicationMark+`,
+			(SELECT oid FROM pg_database WHERE datname = current_database()), concat(extract(epoch FROM pg_postmaster_start_time()), ' ', directory),
+			concat(extract(epoch FROM (pg_stat_file(directory || 'PG_VERSION', true)).modification))
+		FROM regexp_replace(pg_relation_filepath('pg_class'), '[^/]*$', '') directory`,
+		catalog.DefaultPublication).Scan(&m.System, &m.Timeline, &m.Publication, &m.Database, &m.Place, &m.Created)
 	if err != nil {
 		return m, fmt.Errorf("identify the server: %w", err)
 	}
@@ -51,12 +61,19 @@ func (m Mark) Differs(now Mark) error {
 		return nil // another incarnation, about which nothing is known yet
 	case m.System != now.System:
 		return fmt.Errorf("this is a different server: its system identifier is %s, it was %s", now.System, m.System)
-	case m.Timeline != now.Timeline:
-		return fmt.Errorf("the server was restored or promoted: its WAL is on timeline %s, it was on %s", now.Timeline, m.Timeline)
+	case m.Database != 0 && m.Database != now.Database || m.Place == now.Place && m.Created != now.Created:
+		return errExchanged
 	case m.Publication != now.Publication:
 		return ErrPublication
+	case m.Timeline != now.Timeline:
+		return fmt.Errorf("%w: its WAL is on timeline %s, it was on %s", ErrRestored, now.Timeline, m.Timeline)
 	}
 	return nil
 }
 
 var ErrPublication = errors.New("publication " + catalog.DefaultPublication + " was changed or dropped: the other regions may lack what was committed since")
+
+// ErrRestored says that the whole server is at another point of its own history, so that its position of replay fits its rows.
+var ErrRestored = errors.New("the server was restored or promoted")
+
+var errExchanged = errors.New("the database was exchanged for a copy, or dropped and restored")

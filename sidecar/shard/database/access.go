@@ -126,11 +126,11 @@ func (s *Set) vetAccess(ctx context.Context, first *catalog.Committed, v *survey
 	return nil
 }
 
-// markClosed is catalog.MarkClosed also for a waiting commit that has locked the database or its settings. That commit's
-// session ends, and all of its transaction stays.
+// markClosed is catalog.MarkClosed also beside a waiting commit that has changed the database or its settings, which can
+// make it fail in several ways. That commit's session ends, and all of its transaction stays.
 func markClosed(ctx context.Context, first *catalog.Committed, v *survey, p catalog.PresentDatabase) error {
 	if !p.Locked {
-		if err := catalog.MarkClosed(ctx, first.Exporter, p); !catalog.IsLocked(err) {
+		if err := catalog.MarkClosed(ctx, first.Exporter, p); err == nil || first.Exporter.IsClosed() {
 			return err
 		}
 	}

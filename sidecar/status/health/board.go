@@ -14,6 +14,8 @@ type Board struct {
 	mu      sync.Mutex
 	posted  map[Kind]posting
 	sources []Source
+	watches []*watch
+	overdue map[string]failures // by what was waited for
 }
 
 type posting struct {
@@ -78,6 +80,7 @@ func (b *Board) Report(shard string, now time.Time) *Report {
 			r.Add(kind, p)
 		}
 	}
+	b.reportWaits(now, r)
 	sources := b.sources
 	b.mu.Unlock()
 	for _, source := range sources {

@@ -93,3 +93,8 @@ func (h *History) describe(ctx context.Context, method string) Act {
 	a.ID = hex.EncodeToString(sum[:12])
 	return a
 }
+
+// Note records what the cluster has done by itself. Several regions may note the same id, and do so again after a restart.
+func (h *History) Note(id string, at time.Time, region, what, reason string) {
+	h.store.merge([]Act{{ID: id, Revision: 1, Time: at.UTC().Truncate(time.Microsecond), Region: region, Client: "quorate", Command: what, Reason: reason, Outcome: Done}})
+}

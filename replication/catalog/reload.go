@@ -1,0 +1,89 @@
+package catalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"quorate/tick"
+)
+
+const (
+	// reloadUsual is the time after which reload looks for errors in the files, and reloadWithin that after which it fails anyway.
+	reloadUsual  = 100 * time.Millisecond
+	reloadWithin = 5 * time.Second
+)
+
+// ErrNotReloaded says that the server has not applied its files of settings.
+var ErrNotReloaded = errors.New("the server does not load its configuration")
+
+// reload makes the server read its configuration, and returns when this session, and
+// therefore nearly every other one, has read it too.
+func reload(ctx context.Context, conn *pgx.Conn) error {
+	var before, now time.Time
+	if err := conn.QueryRow(ctx, "SELECT pg_conf_load_time() FROM pg_reload_conf()").Scan(&before); err != nil {
+		return fmt.Errorf("reload the configuration: %w", err)
+	}
+	for begun, looked := time.Now(), false; ; {
+		late := time.Since(begun)
+		if err := conn.QueryRow(ctx, "SELECT pg_conf_load_time()").Scan(&now); err != nil {
+			return fmt.Errorf("wait for the configuration to be reloaded: %w", err)
+		}
+		switch {
+		case !now.Equal(before): // It is earlier if the server's clock was set back since the last reload.
+			return nil
+		case late > reloadWithin:
+			return fmt.Errorf("%w within %v: see PostgreSQL's log", ErrNotReloaded, reloadWithin)
+		case late > reloadUsual && !looked:
+			if err := checkLoadable(ctx, conn); err != nil {
+				return err
+			}
+			looked = true
+		}
+		if err := tick.Sleep(ctx, 2*time.Millisecond); err != nil {
+			return fmt.Errorf("wait for the configuration to be reloaded: %w", err)
+		}
+	}
+}
+
+// checkLoadable returns an ErrNotReloaded if the files have an error with which the server applies none of their settings.
+func checkLoadable(ctx context.Context, conn *pgx.Conn) error {
+	var fault *string
+	err := conn.QueryRow(ctx, `SELECT CASE WHEN NOT bool_or(applied) THEN min(concat(sourcefile || ':' || sourceline || ': ', error)) FILTER (WHERE error IS NOT NULL) END
+		FROM pg_file_settings`).Scan(&fault)
+	switch {
+	case err != nil:
+		return fmt.Errorf("look for errors in the configuration: %w", err)
+	case fault != nil:
+		return fmt.Errorf("%w: correct %s", ErrNotReloaded, *fault)
+	}
+	return nil
+}
+
+// unloadedFiles selects the files that were changed after the server loaded them. A time in the future says nothing.
+// The sidecar writes postgresql.auto.conf too, so that file counts only if it has another value than the server.
+const unloadedFiles = `WITH entries AS MATERIALIZED (SELECT sourcefile, lower(name) AS name, lower(setting) AS setting, sourcefile LIKE '%/postgresql.auto.conf' AS auto FROM pg_file_settings),
+	files (path) AS (SELECT unnest(ARRAY[current_setting('config_file'), current_setting('hba_file'), current_setting('ident_file')])
+		UNION SELECT sourcefile FROM entries e WHERE NOT auto OR e.name NOT IN ('default_transaction_read_only', 'synchronous_standby_names')
+			AND e.setting IS DISTINCT FROM lower(current_setting(e.name, true)))
+	SELECT ARRAY(SELECT path FROM files, pg_stat_file(path, true) f WHERE f.modification > least(pg_conf_load_time(), $1::timestamptz) AND f.modification <= clock_timestamp() ORDER BY path)`
+
+// loadedKey names, in the custom data of a connection, what NoteLoaded was told.
+const loadedKey = "quorate configuration loaded"
+
+// NoteLoaded tells UnloadedFiles what pg_conf_load_time has returned to a session that is never idle for long. A session
+// that was idle reloads only at its next query, and takes that for the time of the reload. A new session needs no such note.
+func NoteLoaded(conn *pgx.Conn, at time.Time) { conn.PgConn().CustomData()[loadedKey] = at }
+
+// UnloadedFiles returns the server's files of settings and of access rules that have edits which are not in force.
+func UnloadedFiles(ctx context.Context, conn *pgx.Conn) (paths []string, err error) {
+	loaded, noted := conn.PgConn().CustomData()[loadedKey].(time.Time)
+	if err := conn.QueryRow(ctx, unloadedFiles, pgtype.Timestamptz{Time: loaded, Valid: noted}).Scan(&paths); err != nil {
+		return nil, fmt.Errorf("look for edits of the configuration that are not loaded: %w", err)
+	}
+	return paths, nil
+}

@@ -1,0 +1,98 @@
+package preflight
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/replication/catalog"
+)
+
+// A mistake in a file has no effect until the server loads the file. That may be weeks later, and then in all regions.
+
+const (
+	// problemAfterRestart names the warning that the server will be unfit after its next restart or reload.
+	problemAfterRestart = "after_restart"
+	// problemFileError names the warning that the server cannot start with its files of settings.
+	problemFileError = "configuration_error"
+	// errorsMax is how many errors of the files are named.
+	errorsMax = 3
+)
+
+// comingValues selects the errors in the files, and then the values that some settings will have. A valid value that needs
+// a restart is an error in pg_file_settings too, but reading that view sets pending_restart for it.
+var comingValues = fmt.Sprintf(`WITH files AS MATERIALIZED (SELECT lower(name) AS name, lower(setting) AS setting, seqno, sourcefile, sourceline, error FROM pg_file_settings)
+	(SELECT true, concat_ws(':', sourcefile, sourceline), concat(name || ': ', error) FROM files f
+		WHERE error IS NOT NULL AND error NOT LIKE '%%without restarting%%' AND NOT coalesce((SELECT s.pending_restart FROM pg_settings s WHERE lower(s.name) = f.name), false)
+		ORDER BY seqno LIMIT %d)
+	UNION ALL SELECT false, w.name, coalesce((SELECT f.setting FROM files f WHERE f.name = w.name ORDER BY f.seqno DESC LIMIT 1), s.boot_val)
+		FROM unnest($1::text[]) w (name) JOIN pg_settings s USING (name)`, errorsMax)
+
+// checkFiles finds errors in the files of settings, and values there that will stop the region when they are in force.
+func checkFiles(ctx context.Context, conn *pgx.Conn, settings map[string]serverSetting, add addProblem) error {
+	wanted, names := map[string]string{}, []string{}
+	for _, want := range requiredSettings {
+		if have := settings[want.name]; !have.byArgs && have.value == want.value {
+			wanted[want.name], names = want.value, append(names, want.name)
+		}
+	}
+	var faulty, isError bool
+	var name, text string
+	rows, _ := conn.Query(ctx, comingValues, names) // ForEachRow returns the error.
+	_, err := pgx.ForEachRow(rows, []any{&isError, &name, &text}, func() error {
+		switch {
+		case isError:
+			faulty = true
+			add(false, problemFileError, "the server cannot start again with its configuration: "+strings.TrimPrefix(name+": "+text, ": "), "SELECT pg_reload_conf(); -- after you have corrected the file")
+		case !faulty && !means(text, wanted[name]): // after an error the view lacks the rest of a file
+			event, fix := "reload", fmt.Sprintf("ALTER SYSTEM SET %s = %s", name, wanted[name])
+			if settings[name].restart {
+				event = "restart"
+			}
+			if !systemCanBeAltered(settings) {
+				fix = fmt.Sprintf("set %s = %s in postgresql.conf", name, wanted[name])
+			}
+			if effects[name] != Endangers {
+				event += ", and the region will then stop"
+			}
+			add(false, problemAfterRestart, fmt.Sprintf("%s will be %s after the server's next %s", name, text, event), fix)
+		}
+		return nil
+	})
+	return err
+}
+
+// means reports whether a value in a file is a required one, which has no unit.
+func means(written, required string) bool {
+	if required == "on" {
+		return slices.Contains([]string{"on", "t", "tr", "tru", "true", "y", "ye", "yes", "1"}, written)
+	}
+	return written == required || strings.TrimRight(written, "abcdefghijklmnopqrstuvwxyz ") == required
+}
+
+// checkEdits finds errors in the rules of access, and edits that are not loaded.
+func checkEdits(ctx context.Context, conn *pgx.Conn, add addProblem) error {
+	var faults []string
+	err := conn.QueryRow(ctx, `SELECT ARRAY(SELECT concat(coalesce(to_jsonb(r)->>'file_name', current_setting('hba_file')), ':', line_number, ': ', error)
+		FROM pg_hba_file_rules r WHERE error IS NOT NULL LIMIT $1)`, errorsMax).Scan(&faults)
+	var edited []string
+	if err == nil {
+		edited, err = catalog.UnloadedFiles(ctx, conn)
+	}
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.Routine != "ProcessInterrupts" && !conn.IsClosed() { // a file cannot be read
+		faults, err = append(faults, pg.Message), nil
+	}
+	for _, fault := range faults {
+		add(false, "access_rules", "the server cannot start again with its files: "+fault, "SELECT pg_reload_conf(); -- after you have corrected the file")
+	}
+	if len(edited) > 0 {
+		add(false, "unloaded_edits", "the server has not loaded the last edit of "+strings.Join(edited, ", ")+
+			": a mistake there shows only at the next reload or restart, and until then a promotion ends this region's sessions", "SELECT pg_reload_conf()")
+	}
+	return err
+}
