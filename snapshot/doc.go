@@ -35,7 +35,7 @@
 // their columns, and so do tables that were added to an extension. Types get the oids that they have at the source, except the row types of relations.
 // What a dump does not restore, such as a child without its parent's NOT NULL, is set afterwards: see undumped.go.
 //
-// What is a region's own is not shipped: the schemas of package catalog, triggers
+// What is a region's own is not shipped: the schemas of package catalog except entry.OriginTable, triggers
 // and event triggers that call their functions, the publication, subscriptions. The caller
 // installs these afterwards. Nor are tablespaces and the contents of unlogged and
 // foreign tables. Roles and settings come by package globals. Large objects come

@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/entry"
 	"quorate/snapshot/snapshotpb"
 )
 
@@ -65,6 +66,9 @@ func (s *survey) add(sh tableShape) (queries []partQuery) {
 	return queries
 }
 
+// usedOrigins is true of entry.OriginTable once it has had a row. Until then a region may run a version that lacks it.
+const usedOrigins = `n.nspname = '` + entry.LocalSchema + `' AND c.relname = '` + entry.OriginTable + `' AND pg_relation_size(c.oid) > 0`
+
 // shapes lists everything with rows to copy. What was altered last comes first, so that a table
 // which is emptied or refreshed again and again is read before the next time.
 func (s *survey) shapes(ctx context.Context) ([]tableShape, error) {
@@ -82,7 +86,7 @@ func (s *survey) shapes(ctx context.Context) ([]tableShape, error) {
 		       ARRAY (SELECT a.attname::text FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated::text = ANY ($2) ORDER BY a.attnum),
 		       ARRAY (SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated::text = ANY ($2) ORDER BY a.attnum)
 		  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-		 WHERE c.relkind::text = ANY ($1) AND c.relispopulated AND c.relpersistence = 'p' AND `+userSchema+` ORDER BY age(c.xmin), c.oid`, kinds, generated)
+		 WHERE c.relkind::text = ANY ($1) AND c.relispopulated AND c.relpersistence = 'p' AND (`+userSchema+` OR `+usedOrigins+`) ORDER BY age(c.xmin), c.oid`, kinds, generated)
 	if err != nil {
 		return nil, fmt.Errorf("list tables: %w", err)
 	}

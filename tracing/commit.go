@@ -14,6 +14,7 @@ type Commit struct {
 	Incarnation uint64
 	EndLSN      entry.LSN
 	Client      entry.Trace // from the entry's header; zero if the client sent none
+	Own         bool        // this region has proposed it; only Accepted asks
 
 	Xid      uint64
 	Database entry.Database

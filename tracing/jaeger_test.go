@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -28,11 +27,11 @@ func startJaeger(t *testing.T) (collector, query string) {
 	skip.IfShort(t, "needs Jaeger")
 	ctx, cancel := context.WithTimeout(context.Background(), 8*time.Minute)
 	defer cancel()
-	binary, err := jaeger.Binary(ctx)
+	server, err := jaeger.Built(ctx)
 	if err != nil {
 		t.Fatalf("no Jaeger to test with, see deploy/jaeger: %v", err)
 	}
-	addrs := make([]string, 7)
+	addrs := make([]string, 3)
 	held := make([]net.Listener, len(addrs)) // all until all are known, to be different
 	for i := range addrs {
 		if held[i], err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
@@ -46,16 +45,7 @@ func startJaeger(t *testing.T) (collector, query string) {
 		t.Fatal(err)
 	}
 	defer out.Close()
-	cmd := exec.Command(binary,
-		"--collector.otlp.grpc.host-port="+addrs[0],
-		"--query.http-server.host-port="+addrs[1],
-		"--collector.otlp.http.host-port="+addrs[2],
-		"--query.grpc-server.host-port="+addrs[3],
-		"--admin.http.host-port="+addrs[4],
-		"--collector.grpc-server.host-port="+addrs[5],
-		"--collector.http-server.host-port="+addrs[6],
-	)
-	cmd.Env = append(os.Environ(), "SPAN_STORAGE_TYPE=memory")
+	cmd := server.Command(jaeger.Addresses{OTLP: addrs[0], Query: addrs[1], QueryGRPC: addrs[2]})
 	cmd.Stdout, cmd.Stderr = out, out
 	for _, l := range held {
 		l.Close()

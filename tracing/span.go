@@ -16,7 +16,7 @@ type Interval struct{ Start, End time.Time }
 func (t *Tracer) Accepted(c Commit, received time.Time, flush Interval) {
 	if t.Sampled(c) {
 		s := t.spansOf(c)
-		accept := s.child(s.id.commitID, "accept", Interval{received, flush.End})
+		accept := s.belowCommit("accept", Interval{received, flush.End}, !c.Own)
 		s.child(accept, "flush", flush)
 	}
 }
@@ -25,7 +25,7 @@ func (t *Tracer) Accepted(c Commit, received time.Time, flush Interval) {
 func (t *Tracer) Applied(c Commit, at Interval) {
 	if t.Sampled(c) {
 		s := t.spansOf(c)
-		s.child(s.id.commitID, "apply", at)
+		s.belowCommit("apply", at, true)
 	}
 }
 
@@ -68,13 +68,20 @@ func (s spans) child(parent [8]byte, name string, at Interval, options ...trace.
 	return self
 }
 
+// belowCommit makes a span below the span commit, which the leader makes: perhaps this process, perhaps another.
+func (s spans) belowCommit(name string, at Interval, byOther bool) [8]byte {
+	self := spanID(s.id.commitID, name, s.tracer.region, at.Start)
+	s.emit(trace.SpanContextConfig{SpanID: s.id.commitID, Remote: byOther}, self, name, at)
+	return self
+}
+
 // emit makes a span. A parent without a span id makes it the root.
 func (s spans) emit(parent trace.SpanContextConfig, self [8]byte, name string, at Interval, options ...trace.SpanStartOption) {
 	s.tracer.exporter.made.Add(1)
-	parent.TraceID, parent.Remote = s.id.traceID, true
+	parent.TraceID = s.id.traceID
 	parent.TraceFlags |= trace.FlagsSampled
 	ctx := context.WithValue(context.Background(), idsKey{}, ids{trace: s.id.traceID, span: self})
-	ctx = trace.ContextWithRemoteSpanContext(ctx, trace.NewSpanContext(parent))
+	ctx = trace.ContextWithSpanContext(ctx, trace.NewSpanContext(parent))
 	_, span := s.tracer.tracer.Start(ctx, name, append(options, trace.WithTimestamp(at.Start), trace.WithAttributes(s.common...))...)
 	span.End(trace.WithTimestamp(at.End))
 }

@@ -58,7 +58,7 @@ func (t *Tracer) Waited(c Commit, w Wait) {
 		}
 		rest = rest[n:]
 	}
-	client := trace.SpanContextConfig{SpanID: c.Client.SpanID, TraceFlags: trace.TraceFlags(c.Client.Flags)}
+	client := trace.SpanContextConfig{SpanID: c.Client.SpanID, TraceFlags: trace.TraceFlags(c.Client.Flags), Remote: c.Client.SpanID != [8]byte{}}
 	s.emit(client, root, "commit", whole, append(t.causeOf(c, w.Parts.Main()),
 		trace.WithSpanKind(trace.SpanKindServer), trace.WithAttributes(attribute.String("db.operation.name", "COMMIT")))...)
 }

@@ -132,7 +132,7 @@ r1 in Frankfurt:
 	regions := f.Int("regions", 5, "number of regions; fixed at creation")
 	wan := f.String("wan", sandbox.WANNone, "`delays` between regions: none or global")
 	otlp := f.String("otlp", "", "OTLP/gRPC endpoint for traces, http://host:port")
-	withJaeger := f.Bool("jaeger", false, "run Jaeger, and send traces there: jaeger-all-in-one on the PATH, or else one that is built")
+	withJaeger := f.Bool("jaeger", false, "run Jaeger, and send traces there: Jaeger 2 on the PATH, or else one that is built")
 	feed := f.Bool("feed", false, "publish the change feed to NATS JetStream")
 	backups := f.Bool("backup", false, "keep backups in the directory backup of --dir, encrypted for its backup.key")
 	withTLS := f.Bool("tls", true, "require certificates on the sidecars' ports; they are created in the directory tls of --dir")

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Builds Jaeger's all-in-one server, the reference viewer of Quorate's traces,
-# from its released Go module: build.sh OUTPUT. About 2.5 minutes cold on two
-# cores; nothing is done when OUTPUT is there.
+# Builds Jaeger 2, the reference viewer of Quorate's traces,
+# from its released Go module: build.sh OUTPUT. That takes some minutes. Nothing is
+# done when OUTPUT is there. The module has the version number of Jaeger 1.
 #
 # `go install module/cmd@version` refuses a module with a replace directive, and
 # Jaeger has one. So it is built as a dependency of a module of its own, which
@@ -32,8 +32,8 @@ cat >tools.go <<'GO'
 
 package tools
 
-import _ "github.com/jaegertracing/jaeger/cmd/all-in-one"
+import _ "github.com/jaegertracing/jaeger/cmd/jaeger"
 GO
 mkdir -p "$(dirname "$output")"
-go build -trimpath -ldflags='-s -w' -o "$output.building.$$" "$module/cmd/all-in-one"
+go build -trimpath -ldflags='-s -w' -o "$output.building.$$" "$module/cmd/jaeger"
 mv "$output.building.$$" "$output"

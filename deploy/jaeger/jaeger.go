@@ -1,5 +1,5 @@
 // Package jaeger provides Jaeger, the viewer of traces that the sandbox runs. It takes the one on the PATH if that
-// receives OTLP. Otherwise it builds the server by the recipe in build.sh, and takes the web UI, which Jaeger's Go
+// has version 2. Otherwise it builds the server by the recipe in build.sh, and takes the web UI, which Jaeger's Go
 // module lacks, from conda-forge's package. Nothing of Jaeger is linked into Quorate.
 package jaeger
 
@@ -25,11 +25,14 @@ func Version() string {
 	return version
 }
 
-// Binary returns Jaeger's all-in-one server, building it into the user's cache
+// builtName names the built server in the cache, where earlier versions of Quorate keep Jaeger 1.
+func builtName() string { return "jaeger2-" + Version() }
+
+// Binary returns Jaeger's server, building it into the user's cache
 // directory the first time. That takes minutes, the Go toolchain, and the Go
 // module proxy.
 func Binary(ctx context.Context) (string, error) {
-	file, found, err := cached("jaeger-" + Version())
+	file, found, err := cached(builtName())
 	if found || err != nil {
 		return file, err
 	}

@@ -8,67 +8,80 @@ import (
 	"strings"
 )
 
-// onPath is the name of the server in Jaeger's releases of version 1.
-const onPath = "jaeger-all-in-one"
+// onPath is the name of the server in Jaeger's releases of version 2.
+const onPath = "jaeger"
 
 // HowToGetUI is the advice for a Jaeger without its web UI.
-const HowToGetUI = "put " + onPath + " of a release from https://www.jaegertracing.io/download/ on the PATH, or install micromamba"
+const HowToGetUI = "put the program " + onPath + " of version 2 from https://www.jaegertracing.io/download/ on the PATH, or install micromamba"
 
-// Server is a Jaeger that receives OTLP.
+// Server is a Jaeger of version 2.
 type Server struct {
 	binary string
-	flags  []string
+	ui     string // the directory of a web UI; empty: the server's own
 }
 
 // Find returns the server to run. It tells progress of each step that takes long, and of a missing UI, before it builds anything.
 func Find(ctx context.Context, progress func(string)) (Server, error) {
 	if binary, err := exec.LookPath(onPath); err == nil {
-		help, err := exec.CommandContext(ctx, binary, "--help").CombinedOutput()
-		if flags, ok := flagsFor(string(help)); ok && err == nil {
+		if help, err := exec.CommandContext(ctx, binary, "--help").CombinedOutput(); err == nil && strings.Contains(string(help), "--config ") {
 			progress("using " + binary)
-			return Server{binary, flags}, nil
+			return Server{binary: binary}, nil
 		}
-		progress(binary + " is not used, because it does not receive OTLP")
+		progress(binary + " is not used, because it is not Jaeger 2")
 	}
-	if binary, err := exec.LookPath("jaeger"); err == nil { // the name of version 2, which has a file of settings instead of flags
-		progress(binary + " is not used, because the sandbox cannot configure Jaeger 2. Start it yourself, and give paxosctl dev up --otlp http://127.0.0.1:4317 instead of --jaeger")
-	}
-	var s Server
-	if os.Getenv("QUERY_STATIC_FILES") == "" { // Jaeger's own variable for the directory of a UI
-		if dir, err := webUI(ctx, progress); err != nil {
+	s := Server{ui: os.Getenv("QUERY_STATIC_FILES")}
+	var err error
+	if s.ui == "" {
+		if s.ui, err = webUI(ctx, progress); err != nil {
 			progress(fmt.Sprintf("Jaeger will have no web UI, only its API (%v). For the UI, %s", err, HowToGetUI))
-		} else {
-			s.flags = []string{"--query.static-files=" + dir}
 		}
 	}
-	if _, built, _ := cached("jaeger-" + Version()); !built { // Binary reports the error
+	if _, built, _ := cached(builtName()); !built { // Binary reports the error
 		progress("building Jaeger, which takes some minutes, and only once")
 	}
-	var err error
 	s.binary, err = Binary(ctx)
 	return s, err
 }
 
-// flagsFor returns the flags that a release needs, by its --help, and whether it receives OTLP. Older releases do that
-// only if they are told to, and have an agent that would listen on fixed ports of all interfaces.
-func flagsFor(help string) (flags []string, receivesOTLP bool) {
-	for _, flag := range []string{
-		"--collector.otlp.enabled=true",
-		"--http-server.host-port=127.0.0.1:0",
-		"--processor.jaeger-binary.server-host-port=127.0.0.1:0",
-		"--processor.jaeger-compact.server-host-port=127.0.0.1:0",
-		"--processor.zipkin-compact.server-host-port=127.0.0.1:0",
-	} {
-		if name, _, _ := strings.Cut(flag, "="); strings.Contains(help, name+" ") {
-			flags = append(flags, flag)
-		}
-	}
-	return flags, strings.Contains(help, "--collector.otlp.grpc.host-port")
+// Built returns the server that Binary builds, without a web UI.
+func Built(ctx context.Context) (Server, error) {
+	binary, err := Binary(ctx)
+	return Server{binary: binary}, err
 }
 
-// Command returns a command that runs the server with further flags, and with its traces in memory.
-func (s Server) Command(flags ...string) *exec.Cmd {
-	cmd := exec.Command(s.binary, append(flags, s.flags...)...)
-	cmd.Env = append(os.Environ(), "SPAN_STORAGE_TYPE=memory")
-	return cmd
+// Addresses are where a server listens.
+type Addresses struct {
+	OTLP      string // for spans, over gRPC
+	Query     string // the API and the UI, over HTTP
+	QueryGRPC string
+}
+
+// settings replace Jaeger's own, which listen on a dozen fixed ports.
+const settings = `yaml:
+service:
+  extensions: [jaeger_storage, jaeger_query]
+  pipelines:
+    traces: {receivers: [otlp], exporters: [jaeger_storage_exporter]}
+  telemetry:
+    metrics: {level: none}
+extensions:
+  jaeger_storage:
+    backends:
+      kept: {memory: {max_traces: 50000}}
+  jaeger_query:
+    storage: {traces: kept}
+    http: {endpoint: %q}
+    grpc: {endpoint: %q}
+    ui: {assets_path: %q}
+receivers:
+  otlp:
+    protocols:
+      grpc: {endpoint: %q}
+exporters:
+  jaeger_storage_exporter: {trace_storage: kept}
+`
+
+// Command returns a command that runs the server with its traces in memory.
+func (s Server) Command(at Addresses) *exec.Cmd {
+	return exec.Command(s.binary, "--config", fmt.Sprintf(settings, at.Query, at.QueryGRPC, s.ui, at.OTLP))
 }

@@ -3,25 +3,22 @@ package jaeger
 import (
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 )
 
 // The programs here are scripts that print a line of --help. test/release runs the real server and its UI.
 func TestFind(t *testing.T) {
-	const withOTLP, withoutOTLP = "--collector.otlp.enabled Enables --collector.otlp.grpc.host-port string", "--collector.zipkin.host-port string"
 	for _, tc := range []struct {
 		name, program string
 		help          string // of that program on the PATH; empty: there is none
 		cachedUI      bool
 		onPath        bool
-		flag, saying  string
+		saying        string
 	}{
-		{"a release with OTLP", onPath, withOTLP, false, true, "--collector.otlp.enabled=true", "using "},
-		{"a release without OTLP", onPath, withoutOTLP, true, false, "--query.static-files=", "does not receive OTLP"},
-		{"version 2", "jaeger", "--config", true, false, "--query.static-files=", "--otlp"},
-		{"no source of a UI", "", "", false, false, "", "no web UI, only its API (micromamba"},
+		{"version 2", onPath, "--config file:/path Locations", false, true, "using "},
+		{"another program of that name", onPath, "--mode string", true, false, "not Jaeger 2"},
+		{"no source of a UI", "", "", false, false, "no web UI, only its API (micromamba"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			bin := t.TempDir()
@@ -36,7 +33,7 @@ func TestFind(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			want, _, _ := cached("jaeger-" + Version())
+			want, _, _ := cached(builtName())
 			create(want, "")
 			if ui, _, _ := cached("jaeger-ui-" + uiVersion); tc.cachedUI {
 				create(filepath.Join(ui, "index.html"), "")
@@ -52,9 +49,9 @@ func TestFind(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			args := server.Command().Args
-			flagged := slices.ContainsFunc(args[1:], func(flag string) bool { return strings.HasPrefix(flag, tc.flag) })
-			if args[0] != want || flagged != (tc.flag != "") || len(said) != 1 || !strings.Contains(said[0], tc.saying) {
+			args := server.Command(Addresses{}).Args
+			hasUI := strings.Contains(args[2], "jaeger-ui-")
+			if args[0] != want || hasUI != tc.cachedUI || len(said) != 1 || !strings.Contains(said[0], tc.saying) {
 				t.Errorf("it runs %q, and said %q", args, said)
 			}
 		})

@@ -34,7 +34,7 @@ var purposes = []struct {
 var localPorts = []string{"postgres", "admin", "probes", "nats", "gateway", "gateway_read"}
 
 // jaegerPorts are those of the trace viewer.
-var jaegerPorts = []string{"otlp", "query", "query_grpc", "otlp_http", "admin", "collector_http", "collector_grpc"}
+var jaegerPorts = []string{"otlp", "query", "query_grpc"}
 
 // The kinds of regions beside voters, as in a sidecar's configuration.
 const (

@@ -20,16 +20,7 @@ func (s *Supervisor) startJaeger(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	ports := s.description.JaegerPorts
-	cmd := s.jaegerServer.Command(
-		"--collector.otlp.grpc.host-port="+address(ports["otlp"]),
-		"--collector.otlp.http.host-port="+address(ports["otlp_http"]),
-		"--collector.http-server.host-port="+address(ports["collector_http"]),
-		"--collector.grpc-server.host-port="+address(ports["collector_grpc"]),
-		"--query.http-server.host-port="+address(ports["query"]),
-		"--query.grpc-server.host-port="+address(ports["query_grpc"]),
-		"--admin.http.host-port="+address(ports["admin"]),
-		"--memory.max-traces=50000",
-	)
+	cmd := s.jaegerServer.Command(jaeger.Addresses{OTLP: address(ports["otlp"]), Query: address(ports["query"]), QueryGRPC: address(ports["query_grpc"])})
 	logFile := filepath.Join(s.dir, "jaeger.log")
 	p, err := launch(s.spawner, cmd, logFile, s.jaegerPIDFile())
 	if err != nil {

@@ -55,6 +55,7 @@ type transaction struct {
 	open        bool
 	begin       Begin
 	replayed    bool
+	hasOrigin   bool         // an application's
 	changed     bool         // replay wrote it, and it changed a table of the application
 	noted       bool         // replay wrote it, and it changed one of Quorate's tables
 	secondary   bool         // replay wrote it for a shard beside main, whose position it moved
@@ -163,6 +164,7 @@ func (d *decoder) onOrigin(m []byte) error {
 		return errShort
 	}
 	d.tx.replayed = ownname.IsOrigin(m[9 : len(m)-1])
+	d.tx.hasOrigin = !d.tx.replayed
 	if d.tx.replayed && d.tx.disposition != 0 {
 		return errors.New("origin after a change was kept")
 	}
@@ -331,6 +333,9 @@ func (d *decoder) onLogicalMessage(ctx context.Context, m []byte) error {
 		d.tx.tag = cmp.Or(d.tx.tag, parseTag(lm.Content)) // the first one: a client may change the setting
 		return nil
 	}
+	if string(lm.Prefix) == entry.OriginPrefix {
+		return d.onOriginChange(ctx, lm.Content)
+	}
 	if string(lm.Prefix) == entry.MessagesPrefix {
 		return d.onMessageMark(lm.Content)
 	}
@@ -444,7 +449,7 @@ func (d *decoder) commit(ctx context.Context, end entry.LSN) error {
 		return d.handler.Position(ctx, end)
 	}
 	h := entry.Header{
-		Xid: tx.begin.Xid, EndLSN: end, CommitTime: tx.begin.CommitTime, Trace: tx.trace, Tag: tx.tag,
+		Xid: tx.begin.Xid, EndLSN: end, CommitTime: tx.begin.CommitTime, Trace: tx.trace, Tag: tx.tag, HasOrigin: tx.hasOrigin,
 		Checksum: d.builder.Checksum(), Changes: d.builder.Changes(), BodyBytes: d.builder.Bytes(),
 	}
 	if tx.disposition == Digest {

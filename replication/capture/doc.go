@@ -22,6 +22,7 @@
 //     ownname.Origin matches), tables of schema quorate, logical messages whose prefix
 //     begins with quorate.local, and those of applications that follow no signed mark.
 //     A transaction with nothing else is only a position.
+//   - A signed message with entry.OriginPrefix becomes a row of entry.OriginTable.
 //   - The first message with entry.TagPrefix, or signed with entry.SignedTagPrefix, gives a
 //     commit its tag. It is in no body, and makes no entry by itself.
 //   - With Config.Pieces, a large transaction is passed on while it runs. A piece is no commit. At

@@ -39,6 +39,7 @@ type Inspector interface {
 // Commit is what a commit record says about its transaction.
 type Commit struct {
 	Replayed        bool     // replay has written it
+	HasOrigin       bool     // its session had a replication origin
 	Subtransactions []uint32 // those that have committed with it, sorted
 }
 
@@ -123,5 +124,5 @@ func (i *inspector) Commit(ctx context.Context, at entry.LSN, xid uint32) (Commi
 		}
 		return err
 	})
-	return Commit{Replayed: ownname.IsOrigin([]byte(name)), Subtransactions: record.Subtransactions}, err
+	return Commit{Replayed: ownname.IsOrigin([]byte(name)), HasOrigin: record.Origin != 0, Subtransactions: record.Subtransactions}, err
 }

@@ -324,6 +324,7 @@ func (d *decoder) confirmContent(ctx context.Context, r *running, at entry.LSN) 
 		r.tx = transaction{open: true, begin: r.tx.begin, replayed: true}
 		return nil
 	}
+	defer func() { r.tx.hasOrigin = commit.HasOrigin }() // after takeBack, which restores r.tx
 	includes := func(xid uint32) bool {
 		_, found := slices.BinarySearch(commit.Subtransactions, xid)
 		return found || xid == r.xid

@@ -15,6 +15,7 @@ import (
 
 	"quorate/replication/entry"
 	"quorate/replication/globals"
+	"quorate/replication/ownname"
 	"quorate/replication/sqlnotice"
 )
 
@@ -73,6 +74,7 @@ var objectFiles = []string{
 	"owners",
 	"large_objects",
 	"messages",
+	"origins",
 	"builtins",
 	"statistics",
 	"face",
@@ -201,7 +203,7 @@ func Install(ctx context.Context, conn *pgx.Conn, o Options) error {
 		if _, err := tx.Exec(ctx, "SELECT quorate.note_unreported($1)", known); err != nil {
 			return fmt.Errorf("note the tables that the log lacks: %w", err)
 		}
-		if _, err := tx.Exec(ctx, "SELECT quorate.make_fence(), quorate.protect_all(), quorate.wrap_builtins()"); err != nil {
+		if _, err := tx.Exec(ctx, "SELECT quorate.make_fence(), quorate.protect_all(), quorate.wrap_builtins(), quorate.make_stand_ins()"); err != nil {
 			return fmt.Errorf("fence the tables: %w", err)
 		}
 		if _, err := tx.Exec(ctx, "SELECT quorate.attend_all(), quorate.identify_all(), quorate.fit_all_reports(), quorate.mark_all_hashed()"); err != nil {
@@ -339,6 +341,9 @@ func dropEventTriggers(ctx context.Context, tx pgx.Tx) error {
 	return nil
 }
 
+// ownNames fills patterns of package ownname into SQL.
+var ownNames = strings.NewReplacer("/* ownname.Origin */", ownname.Origin, "/* ownname.LastingSlot */", ownname.LastingSlot)
+
 // replaceObjects upgrades functions, views and event triggers to this binary's version.
 func replaceObjects(ctx context.Context, tx pgx.Tx) error {
 	digest := sha256.New()
@@ -349,6 +354,7 @@ func replaceObjects(ctx context.Context, tx pgx.Tx) error {
 			return err
 		}
 		texts[i] = strings.Replace(FillLevels(sqlnotice.Fill(string(b))), "/* globals.Query */", globals.Query, 1)
+		texts[i] = ownNames.Replace(texts[i])
 		digest.Write([]byte(texts[i]))
 	}
 	want := hex.EncodeToString(digest.Sum(nil))

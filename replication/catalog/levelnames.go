@@ -19,6 +19,7 @@ var levelNames = map[string]int{
 	"LevelDatabaseSlots": LevelDatabaseSlots,
 	"LevelValues":        LevelValues,
 
+	"LevelOrigins":       LevelOrigins,
 	"LevelPrivateTables": LevelPrivateTables,
 }
 

@@ -44,6 +44,9 @@ func Uninstall(ctx context.Context, conn *pgx.Conn, o UninstallOptions) error {
 		if err := restoreLimit(ctx, other); err != nil {
 			return err
 		}
+		if _, err := ReleaseOrigins(ctx, other); err != nil {
+			return err
+		}
 		return disarm(ctx, other, o)
 	})
 	if err != nil {
@@ -53,6 +56,9 @@ func Uninstall(ctx context.Context, conn *pgx.Conn, o UninstallOptions) error {
 		return err
 	}
 	if err := Unreserve(ctx, conn); err != nil {
+		return err
+	}
+	if _, err := ReleaseOrigins(ctx, conn); err != nil {
 		return err
 	}
 	if err := disarm(ctx, conn, o); err != nil {

@@ -105,6 +105,9 @@ func (p *Payload) Append(dst []byte) []byte {
 	if p.Reference != (Reference{}) {
 		b[0] = versionWithReference
 	}
+	if p.Header.HasOrigin {
+		b[0] |= withOrigin
+	}
 	be := binary.BigEndian
 	be.PutUint16(b[2:], uint16(p.Header.Tag>>24))
 	be.PutUint64(b[8:], p.Header.Xid)
@@ -143,6 +146,9 @@ func (p *Payload) check(bodyBytes int) error {
 	}
 	if tag := p.Header.Tag; tag>>tagBits != 0 || tag != 0 && p.Type != TypeTransaction && p.Type != TypeCommit {
 		return corrupt("tag %s in a payload of type %d", tag, p.Type)
+	}
+	if p.Header.HasOrigin && !p.Type.IsCommit() {
+		return corrupt("mark of a replication origin in a payload of type %d", p.Type)
 	}
 	if n := len(p.Result); n > ResultBytesMax || n > 0 && p.Header.Tag == 0 {
 		return corrupt("result of %d bytes in a payload with tag %s", n, p.Header.Tag)
@@ -204,6 +210,7 @@ func Decode(b []byte) (Payload, error) {
 			Trace:      Trace{TraceID: [16]byte(b[32:48]), SpanID: [8]byte(b[48:56]), Flags: b[56]},
 			Tag:        Tag(be.Uint16(b[2:]))<<24 | Tag(b[57])<<16 | Tag(be.Uint16(b[58:])),
 			Database:   database,
+			HasOrigin:  b[0]&withOrigin != 0,
 			Changes:    be.Uint32(b[60:]),
 			Checksum:   be.Uint32(b[64:]),
 			BodyBytes:  be.Uint64(b[80:]),
@@ -213,7 +220,7 @@ func Decode(b []byte) (Payload, error) {
 		Result:   result,
 	}
 	body := b[headerBytes:len(b):len(b)]
-	if b[0]&^ofFurther == versionWithReference {
+	if b[0]&^versionFlags == versionWithReference {
 		if len(body) != referenceBytes || be.Uint64(body) == 0 {
 			return Payload{}, corrupt("reference of %d bytes, or to no entry", len(body))
 		}
@@ -251,7 +258,7 @@ func Decode(b []byte) (Payload, error) {
 
 // cutResult checks the version of a payload that has a whole header, and returns its result apart from the rest.
 func cutResult(b []byte) (rest, result []byte, err error) {
-	if v := b[0] &^ ofFurther; v == version || v == versionWithReference {
+	if v := b[0] &^ versionFlags; v == version || v == versionWithReference {
 		return b, nil, nil
 	} else if v != versionWithResult {
 		return nil, nil, corrupt("version %d, this program reads %d to %d", b[0], version, versionWithReference)

@@ -23,7 +23,8 @@
 // Integers are big-endian. A payload is a header of 88 bytes and a body.
 //
 //	offset size
-//	     0    1  version: 1, 2 with a result, 3 with a reference; 16 more in a further database
+//	     0    1  version: 1, 2 with a result, 3 with a reference; 16 more in a further database;
+//	             from log level 14 on, 32 more for a commit whose session had a replication origin
 //	     1    1  type: 1 transaction, 2 fragment, 3 commit, 4 marks, 5 placement, 6 replication slot,
 //	             7 piece, 8 given up
 //	     2    2  tag: its upper 16 bits

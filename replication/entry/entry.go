@@ -41,7 +41,7 @@ func (t Type) IsRecord() bool { return t == TypeReplicationSlot }
 
 // TypeOf returns the type of an encoded payload without decoding it; 0 if it is none.
 func TypeOf(payload []byte) Type {
-	if len(payload) < headerBytes || payload[0]&^ofFurther < version || payload[0]&^ofFurther > versionWithReference {
+	if len(payload) < headerBytes || payload[0]&^versionFlags < version || payload[0]&^versionFlags > versionWithReference {
 		return 0
 	}
 	return Type(payload[1])
@@ -65,6 +65,7 @@ type Header struct {
 	Trace      Trace
 	Tag        Tag      // of the session that wrote it; from log level 10 on
 	Database   Database // from log level 12 on; payloads of all types have it
+	HasOrigin  bool     // its session had a replication origin; from log level 14 on
 	Checksum   uint32
 	Changes    uint32 // inserts, updates, deletes, truncates and DDL in the body
 	BodyBytes  uint64
@@ -74,7 +75,7 @@ type Header struct {
 }
 
 // Same reports whether g is the commit h, received again: everything must be equal
-// except the trace, the tag and the position, which a publisher may set differently.
+// except the trace, the tag, the mark of an origin and the position, which a publisher may set differently.
 func (h Header) Same(g Header) bool {
 	return h.Xid == g.Xid && h.Database == g.Database && h.CommitTime.Equal(g.CommitTime) &&
 		(h.Checksum == g.Checksum || h.HasMessages || g.HasMessages) && h.BodyBytes == g.BodyBytes && h.Changes == g.Changes

@@ -139,6 +139,9 @@ func (r *renderer) body(b []byte) error {
 func (r *renderer) change(c *entry.Change) error {
 	switch c.Op {
 	case entry.Insert, entry.Update, entry.Delete:
+		if c.Relation.IsOrigins() {
+			return nil
+		}
 		return r.row(*c)
 	case entry.Truncate:
 		for i, rel := range c.Truncate {

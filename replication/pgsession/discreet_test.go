@@ -16,7 +16,7 @@ import (
 // Values of rows appear neither in the errors of the sidecar's sessions nor in the
 // server's log, which can quote them beside its messages.
 func TestValuesAreNotTold(t *testing.T) {
-	server := postgrestest.Start(t, map[string]string{"log_statement": "all", "log_parameter_max_length_on_error": "-1"})
+	server := postgrestest.Start(t, map[string]string{"quorate.show_statements": "on", "log_statement": "all", "log_parameter_max_length_on_error": "-1"})
 	cfg, err := pgx.ParseConfig(server.DSN("postgres"))
 	if err != nil {
 		t.Fatal(err)

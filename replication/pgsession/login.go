@@ -126,7 +126,10 @@ func open(ctx context.Context, cfg *pgconn.Config, o Options, connect func() (*p
 	if err != nil {
 		return err
 	}
-	if err := setRemaining(ctx, conn, cfg.RuntimeParams); err != nil {
+	if err = keepQuiet(ctx, conn); err == nil {
+		err = setRemaining(ctx, conn, cfg.RuntimeParams)
+	}
+	if err != nil {
 		closeWith(conn.Close)
 		return err
 	}

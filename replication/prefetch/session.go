@@ -21,7 +21,8 @@ const (
 )
 
 // roomSQL reports whether a quarter of the connections that clients may use is free.
-const roomSQL = `SELECT sum(numbackends) <= (current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int) * 3 / 4
+const roomSQL = `SELECT sum(numbackends) <= (current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
+		- coalesce(current_setting('reserved_connections', true)::int, 0)) * 3 / 4
 	FROM pg_catalog.pg_stat_database`
 
 type session struct {

@@ -36,6 +36,13 @@ var changes = []change{
 		fatal: true,
 	},
 	{
+		name:  "subscriptions",
+		query: "SELECT roname FROM pg_replication_origin WHERE starts_with(roname, 'pgl_' || left(current_database(), 8)) AND to_regclass('pglogical.subscription') IS NOT NULL",
+		text:  "subscriptions of pglogical have these replication origins, and would write in every region",
+		mend:  "SELECT pglogical.drop_subscription(sub_name) FROM pglogical.subscription",
+		fatal: true,
+	},
+	{
 		name:  "publications",
 		query: "SELECT quote_ident(pubname) FROM pg_publication WHERE puballtables AND pubname <> '" + catalog.DefaultPublication + "'",
 		text:  "subscribers of publications FOR ALL TABLES will go on, but cannot be created or refreshed on the server's own port, because they lack the tables of schema quorate",

@@ -19,9 +19,9 @@ const (
 	positionSQL       = "SELECT pg_replication_origin_xact_setup($1::pg_lsn, $2::timestamptz), pg_current_xact_id_if_assigned()::text"
 	forcedPositionSQL = "SELECT pg_replication_origin_xact_setup($1::pg_lsn, $2::timestamptz), pg_current_xact_id()::text"
 	// This one is for a database with Quorate's schema: see rollback.go.
-	notedPositionSQL = "SELECT pg_replication_origin_xact_setup($1::pg_lsn, $2::timestamptz), xid FROM quorate.note_move($1::pg_lsn, $3) xid"
+	notedPositionSQL = "SELECT quorate.set_progress($1::pg_lsn, $2::timestamptz), xid FROM quorate.note_move($1::pg_lsn, $3) xid"
 	// The origin of a shared connection only marks what was replayed, and has the time.
-	sharedPositionSQL = "SELECT pg_replication_origin_xact_setup('0/0', $1::timestamptz), quorate.move_position($2, $3, $4, $5)"
+	sharedPositionSQL = "SELECT quorate.set_progress('0/0', $1::timestamptz), quorate.move_position($2, $3, $4, $5)"
 )
 
 // moving returns the statement that moves the position to a slot, and its parameters.

@@ -8,8 +8,9 @@ import (
 
 // Options are those options of pgoutput that change what is sent.
 type Options struct {
-	Publications []string
-	Messages     bool // send the logical messages of applications
+	Publications  []string
+	Messages      bool // send the logical messages of applications
+	WithoutOrigin bool // leave out the transactions of sessions that had a replication origin
 }
 
 // protocolMax is the newest version of pgoutput's protocol. Those after the first only add
@@ -94,8 +95,8 @@ func pluginOptions(options []option) (Options, error) {
 			if foldCase(o.value) != "parallel" {
 				_, err = o.boolean()
 			}
-		case "origin": // no transaction of the log has one
-			if value := foldCase(o.value); value != "any" && value != "none" {
+		case "origin":
+			if result.WithoutOrigin = foldCase(o.value) == "none"; !result.WithoutOrigin && foldCase(o.value) != "any" {
 				err = o.invalid("any or none")
 			}
 		case "two_phase":

@@ -28,6 +28,7 @@ type sender struct {
 	large    arriving
 
 	at        place
+	unwanted  bool        // Options.WithoutOrigin leaves out this transaction
 	changes   uint64      // read in this transaction
 	truncated []tableName // partitioned tables that this transaction is truncating
 }
@@ -114,6 +115,7 @@ func (s *sender) item(ctx context.Context, item *feed.Item) error {
 	}
 	tx := newTransaction(item)
 	s.at, s.changes, s.truncated = place{tx: tx}, 0, nil
+	s.unwanted = s.options.WithoutOrigin && item.Payload.Header.HasOrigin
 	if tx.slot > s.start || mayHaveDelta(item) {
 		err := readChanges(s.reader, item, func(c *entry.Change) error { return s.change(ctx, c) }, func() error {
 			if err := ctx.Err(); err != nil {
@@ -133,7 +135,7 @@ func (s *sender) change(ctx context.Context, c *entry.Change) error {
 	if c.Op == entry.DDL || c.Op == entry.Message && strings.HasPrefix(c.Prefix, entry.ReservedPrefix) {
 		return s.ownMessage(ctx, c)
 	}
-	if s.at.tx.slot <= s.start {
+	if s.at.tx.slot <= s.start || s.unwanted || c.Relation != nil && c.Relation.IsOrigins() {
 		return nil
 	}
 	next := step{tx: s.at.tx, lsn: changeLSN(s.at.tx.slot, s.at.tx.fragments, s.changes), change: *c}

@@ -1,7 +1,8 @@
 // Package xid reads a server's counter of transaction ids, and moves it forward.
 //
-// PostgreSQL has no command for that, so ids are used up: each by a transaction that is rolled
-// back at once. That writes one abort record to the WAL, and waits for no disk and no standby.
+// PostgreSQL has no command for that, so ids are used up: each by a subtransaction of a transaction that is
+// rolled back at once. That writes one record to the WAL, and waits for no disk and no standby. With a transaction for
+// each id, the statistics of the database would show almost nothing but rollbacks.
 // All ids here include the epoch, as xid8 does.
 //
 // What is always true:
@@ -95,7 +96,12 @@ func Advance(ctx context.Context, conn *pgx.Conn, goal uint64) (next uint64, err
 		return next, &oldest
 	}
 	goal = min(goal, next+StepMax)
-	useUp := fmt.Sprintf(`DO $$ BEGIN WHILE pg_current_xact_id() < '%d' LOOP ROLLBACK; END LOOP; ROLLBACK; END $$`, goal-1)
+	useUp := fmt.Sprintf(`DO $$ BEGIN
+		FOR id IN 1..%d - pg_current_xact_id()::text::bigint LOOP
+			BEGIN PERFORM pg_logical_emit_message(true, 'quorate.local', ''); EXCEPTION WHEN division_by_zero THEN NULL; END;
+		END LOOP;
+		ROLLBACK;
+	END $$`, goal-1)
 	if _, err := conn.Exec(ctx, useUp); err != nil {
 		return next, fmt.Errorf("use up transaction ids: %w", err)
 	}

@@ -144,6 +144,6 @@ func calledByNumber() *refusal.Error {
 // another one that skips what lies between.
 func slotStays() *refusal.Error {
 	r := refusal.New(refusal.CodeNotSupported, "a replication slot cannot follow the leader: it belongs to one region's server")
-	r.Hint = "For a slot of the whole cluster, which only its first database can have, run paxosctl slot allow for this role. Or connect to listen.postgres_read of a region: it sends all changes, whichever region leads."
+	r.Hint = "For a slot of the whole cluster, run paxosctl slot allow for this role. Or connect to listen.postgres_read of a region: it sends all changes, whichever region leads."
 	return r
 }

@@ -52,6 +52,7 @@ func (r *Region) Entry(ctx context.Context, p entry.Payload) error {
 	s, term, times := r.shards.OfGroup(r.ledger.Capturing.Of.Group), r.ledger.Capturing.Term, r.receiving
 	level, begin, page := r.logLevel, r.ledger.Capturing.LSN, r.carried.walPage
 	r.mu.Unlock()
+	p.Header.HasOrigin = p.Header.HasOrigin && level >= catalog.LevelOrigins
 	if p.Header.Tag != 0 && level >= catalog.LevelResults {
 		if r.result != nil {
 			p.Result = r.result(p.Header.Tag, p.Header.Xid)

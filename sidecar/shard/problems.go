@@ -69,6 +69,9 @@ func (s *Shard) problems(r *admin.RegionStatus, st paxosgroup.Status) *health.Re
 		p.Add(health.NoLeader, health.Of(s.others.Leaderless(), health.ShowLog))
 	}
 
+	if s.IsMain() && r.State == admin.StateStarting && !s.onlyLog() {
+		p.Add(health.Starting, health.Of("the region is starting, and cannot take over from the leader yet", health.FollowStatus))
+	}
 	if r.Drained {
 		p.Add(health.Drained, health.Of("the region is drained", "paxosctl member undrain "+s.cfg.Region))
 	}

@@ -115,6 +115,7 @@ func (set *Set) makeSpans(ctx context.Context) error {
 				continue
 			}
 			c := a.shard.commits.traced(a.entry.Entry.Incarnation, a.entry.Slot, a.entry.Entry.Term, p.Header)
+			c.Own = a.entry.Entry.Region == a.shard.cfg.Region
 			set.tracer.Accepted(c, a.stepped, tracing.Interval{Start: a.appended, End: a.flushed})
 		case c := <-set.spans:
 			set.tracer.Waited(c.commit, c.wait)

@@ -12,7 +12,7 @@ import (
 )
 
 // countedStatements are the settings of a server that counts its statements, also those within functions.
-var countedStatements = map[string]string{"shared_preload_libraries": "plpgsql,pg_stat_statements", "pg_stat_statements.track": "all"}
+var countedStatements = map[string]string{"shared_preload_libraries": "plpgsql,pg_stat_statements", "pg_stat_statements.track": "all", "quorate.show_statements": "on"}
 
 const (
 	// backlogRequests is how many requests each program accepts while a follower is paused.

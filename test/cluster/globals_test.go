@@ -25,7 +25,7 @@ import (
 // verifier.
 func TestALoginWorksAtTheNextLeader(t *testing.T) {
 	t.Parallel() // it mostly waits
-	c := Start(t, Options{Regions: 3, Feed: true, Postgres: map[string]string{"log_statement": "all"}})
+	c := Start(t, Options{Regions: 3, Feed: true, Postgres: map[string]string{"quorate.show_statements": "on", "log_statement": "all"}})
 	for _, region := range c.Names {
 		hba := filepath.Join(c.Dir, region, "postgres", "data", "pg_hba.conf")
 		rules, err := os.ReadFile(hba)

@@ -113,7 +113,7 @@ func (r *readers) end(t *testing.T, within time.Duration) {
 // statement. None of their output contains data that it must not.
 func TestHeal(t *testing.T) {
 	t.Parallel() // it mostly waits
-	c := Start(t, Options{Regions: 3, Postgres: map[string]string{"log_statement": "all"}})
+	c := Start(t, Options{Regions: 3, Postgres: map[string]string{"quorate.show_statements": "on", "log_statement": "all"}})
 	search := c.plant()
 	c.scenario(t, "every_follower_stops", everyFollowerStops)
 	c.scenario(t, "failover_between", failoverBetween)

@@ -45,9 +45,3 @@ func namesakes(t *testing.T, c *Cluster) {
 	must(t, c.Connect(leader), "SET default_transaction_read_only = off", "DROP DATABASE quorate_new_shop WITH (FORCE)")
 	c.Exec(c.Leader(), "DROP PUBLICATION quorate_app")
 }
-
-func TestNamesakes(t *testing.T) {
-	t.Parallel() // it mostly waits
-	c := Start(t, Options{Regions: 3})
-	c.scenario(t, "objects named after Quorate", namesakes)
-}

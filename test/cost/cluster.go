@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox"
+	"quorate/replication/pgsession"
 )
 
 // The table and the statements whose cost is counted.
@@ -41,7 +42,7 @@ type region struct {
 // startCluster starts a sandbox. track is the value of pg_stat_statements.track.
 func startCluster(ctx context.Context, dir, program, track string) (_ *cluster, err error) {
 	s, err := sandbox.New(ctx, sandbox.Options{Dir: dir, Regions: new(3), QuorateBin: program,
-		PostgresSettings: map[string]string{"shared_preload_libraries": "plpgsql,pg_stat_statements", "pg_stat_statements.track": track, "autovacuum": "off"}})
+		PostgresSettings: map[string]string{"shared_preload_libraries": "plpgsql,pg_stat_statements", "pg_stat_statements.track": track, "autovacuum": "off", pgsession.ShowSetting: "on"}})
 	if err != nil {
 		return nil, err
 	}

@@ -1,5 +1,5 @@
--- Neither triggers nor event triggers see the built-in functions that write large objects and
--- logical messages. PostgreSQL finds a built-in function by its oid, whatever the catalog says
+-- Neither triggers nor event triggers see the built-in functions that write large objects,
+-- logical messages and replication origins. PostgreSQL finds a built-in function by its oid, whatever the catalog says
 -- of it, while clients look it up by name. So each gives its name to a wrapper, which runs as
 -- the caller and calls it as quorate_NAME. A dump contains neither.
 
@@ -36,6 +36,20 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $list$
         (10, 'lo_unlink', 'oid', false, 'PERFORM quorate.large_object_goes($1); result := ORIGINAL; PERFORM quorate.large_object_unlinked($1); RETURN result;'),
         (11, 'pg_logical_emit_message', 'boolean, text, text' || flush, false, emits),
         (12, 'pg_logical_emit_message', 'boolean, text, bytea' || flush, false, emits)) w (number, name, arguments, writes, body)
+    UNION ALL
+    SELECT (16350 + o.number)::oid, o.name, o.arguments, format('IF quorate.is_sidecar() THEN %1$s ORIGINAL; ELSE %1$s %2$s; END IF;', o.verb, o.call)
+      FROM (VALUES
+        (13, 'pg_replication_origin_create', 'text', 'RETURN', 'quorate.origin_create($1)'),
+        (14, 'pg_replication_origin_drop', 'text', 'PERFORM', 'quorate.origin_drop($1)'),
+        (15, 'pg_replication_origin_oid', 'text', 'RETURN', 'quorate.origin_oid($1)'),
+        (16, 'pg_replication_origin_advance', 'text, pg_lsn', 'PERFORM', 'quorate.origin_advance($1, $2)'),
+        (17, 'pg_replication_origin_progress', 'text, boolean', 'RETURN', 'quorate.origin_progress($1)'),
+        (18, 'pg_replication_origin_session_setup', 'text', 'PERFORM', 'quorate.origin_session_setup($1)'),
+        (19, 'pg_replication_origin_session_reset', '', 'PERFORM', 'quorate.origin_xact_reset(), ORIGINAL'),
+        (20, 'pg_replication_origin_session_progress', 'boolean', 'RETURN', 'nullif(quorate.committed_position(quorate.session_origin()), ''0/0'')'),
+        (21, 'pg_replication_origin_xact_setup', 'pg_lsn, timestamptz', 'PERFORM', 'quorate.origin_xact_setup($1)'),
+        (22, 'pg_replication_origin_xact_reset', '', 'PERFORM', 'quorate.origin_xact_reset()'),
+        (23, 'pg_show_replication_origin_status', '', 'RETURN QUERY SELECT * FROM', 'quorate.origin_status()')) o (number, name, arguments, verb, call)
 $list$;
 
 -- callers_of returns the commands that define again what has stored a call of these functions
@@ -49,7 +63,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
          WHERE d.adbin::text ~ pattern AND c.relpersistence <> 't'
         UNION ALL
         SELECT regexp_replace(pg_get_ruledef(r.oid), '^CREATE', 'CREATE OR REPLACE') FROM call, pg_rewrite r JOIN pg_class c ON c.oid = r.ev_class
-         WHERE r.oid >= 16384 AND c.relkind <> 'm' AND c.relpersistence <> 't' AND r.ev_action::text ~ pattern
+         WHERE (r.oid >= 16384 OR c.oid = 'pg_replication_origin_status'::regclass) AND c.relkind <> 'm' AND c.relpersistence <> 't' AND r.ev_action::text ~ pattern
         UNION ALL
         SELECT pg_get_functiondef(p.oid) FROM call, pg_proc p WHERE p.oid >= 16384 AND p.prosqlbody::text ~ pattern)
 $$;
@@ -69,7 +83,8 @@ $$;
 -- of its wrapper, as its initial ones, which no dump contains.
 --
 -- The trigger function of the extension lo unlinks large objects in C, past the wrapper. So it is
--- replaced by one that does the same in PL/pgSQL.
+-- replaced by one that does the same in PL/pgSQL. The worker of a subscription of pglogical writes past the fence,
+-- and keeps its position in C. So the function that creates one is replaced by a refusal.
 CREATE OR REPLACE FUNCTION quorate.align_wrapped() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -82,6 +97,11 @@ BEGIN
         DELETE FROM pg_init_privs WHERE classoid = 'pg_proc'::regclass AND objoid = f.oid;
         INSERT INTO pg_init_privs SELECT f.oid, 'pg_proc'::regclass, 0, 'i', f.proacl WHERE f.proacl IS NOT NULL;
     END LOOP;
+    IF EXISTS (SELECT FROM pg_proc WHERE proname = 'create_subscription' AND prosrc = 'pglogical_create_subscription') THEN
+        UPDATE pg_proc SET prolang = (SELECT oid FROM pg_language WHERE lanname = 'plpgsql'), probin = NULL,
+               prosrc = E'-- by Quorate\nBEGIN PERFORM quorate.refuse_subscription(''a subscription of pglogical''); RETURN NULL; END'
+         WHERE proname = 'create_subscription' AND prosrc = 'pglogical_create_subscription';
+    END IF;
     IF NOT EXISTS (SELECT FROM pg_proc WHERE proname = 'lo_manage' AND probin IN ('$libdir/lo', 'lo')) THEN
         RETURN;
     END IF;
@@ -98,7 +118,8 @@ BEGIN
 END$manage$ WHERE proname = 'lo_manage' AND probin IN ('$libdir/lo', 'lo');
 END $$;
 
--- wrap_builtins puts the wrappers in place, unless they are there.
+-- wrap_builtins puts the wrappers in place, unless they are there. Those of origins wait for their log level, because an
+-- earlier version would not remove them. They run as their owner: the privilege to call the wrapper is all that a client needs.
 CREATE OR REPLACE FUNCTION quorate.wrap_builtins() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $make$
 DECLARE
@@ -108,13 +129,15 @@ DECLARE
     f         record;
     made      oid;
 BEGIN
-    originals := ARRAY(SELECT p.oid FROM quorate.wrappers() w JOIN pg_proc p ON p.oid = to_regprocedure(format('pg_catalog.%I(%s)', w.name, w.arguments)) WHERE p.oid < 16350);
+    originals := ARRAY(SELECT p.oid FROM quorate.wrappers() w JOIN pg_proc p ON p.oid = to_regprocedure(format('pg_catalog.%I(%s)', w.name, w.arguments)) WHERE p.oid < 16350
+                          AND (w.name NOT LIKE '%origin%' OR (SELECT l.level FROM quorate.level l) >= /* catalog.LevelOrigins */));
     IF originals <> '{}' THEN
         callers := quorate.callers_of(originals);
-        FOR f IN SELECT w.*, p.oid, p.pronargs, p.prorettype::regtype::text AS result, pg_get_function_arguments(p.oid) AS declared
+        FOR f IN SELECT w.*, p.oid, p.pronargs, pg_get_function_result(p.oid) AS result, pg_get_function_arguments(p.oid) AS declared
                    FROM quorate.wrappers() w JOIN pg_proc p ON p.oid = to_regprocedure(format('pg_catalog.%I(%s)', w.name, w.arguments)) WHERE p.oid = ANY (originals) LOOP
             EXECUTE format('ALTER FUNCTION pg_catalog.%I(%s) RENAME TO %I', f.name, f.arguments, 'quorate_' || f.name);
-            EXECUTE format('CREATE FUNCTION pg_catalog.%I(%s) RETURNS %s LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS %L', f.name, f.declared, f.result,
+            EXECUTE format('CREATE FUNCTION pg_catalog.%I(%s) RETURNS %s LANGUAGE plpgsql %s SET search_path = pg_catalog, pg_temp AS %L', f.name, f.declared, f.result,
+                CASE WHEN f.name LIKE '%origin%' THEN 'STRICT SECURITY DEFINER' ELSE 'STRICT' END,
                 format('%s BEGIN %s END', CASE WHEN f.body ~ 'result :=' THEN format('DECLARE result %s;', f.result) END, replace(f.body, 'ORIGINAL',
                     format('%I(%s)', 'quorate_' || f.name, (SELECT string_agg('$' || n, ', ') FROM generate_series(1, f.pronargs) n)))));
             made := to_regprocedure(format('pg_catalog.%I(%s)', f.name, f.arguments));
@@ -155,6 +178,20 @@ BEGIN
     END LOOP;
     UPDATE pg_proc SET prolang = (SELECT oid FROM pg_language WHERE lanname = 'c'), probin = '$libdir/lo', prosrc = 'lo_manage'
      WHERE proname = 'lo_manage' AND starts_with(prosrc, '-- by Quorate');
+    UPDATE pg_proc SET prolang = (SELECT oid FROM pg_language WHERE lanname = 'c'), probin = '$libdir/pglogical', prosrc = 'pglogical_create_subscription'
+     WHERE proname = 'create_subscription' AND starts_with(prosrc, '-- by Quorate');
+END $$;
+
+-- wrap_at_level adds the wrappers that a raised log level allows, in this region alone.
+CREATE OR REPLACE FUNCTION quorate.wrap_at_level() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quorate.bookkeeping = on SET session_replication_role = replica AS $$
+DECLARE
+    silenced jsonb;
+BEGIN
+    IF (SELECT l.level FROM quorate.level l) >= /* catalog.LevelOrigins */ AND to_regproc('quorate_pg_replication_origin_oid') IS NULL THEN
+        silenced := quorate.silence_event_triggers();
+        PERFORM quorate.wrap_builtins(), quorate.wake_event_triggers(silenced);
+    END IF;
 END $$;
 
 -- Uninstall of every version looks for this name.

@@ -33,7 +33,8 @@ CREATE OR REPLACE FUNCTION quorate.refuse_subscription(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate %s', tag),
-        HINT = 'A subscription would be active in every region, which Quorate does not support.';
+        DETAIL = 'Its worker would write in every region, and tell the publisher of commits that no majority has.',
+        HINT = 'To bring data in from another server, see docs/guides/moving-in.md.';
 END $$;
 
 -- refuse_early refuses DDL before it has done anything. Where another shard is led, this is

@@ -33,5 +33,5 @@ BEGIN
     IF FOUND AND NOT quorate.is_replay() THEN
         PERFORM quorate.send('quorate.ddl.level', jsonb_build_object('level', raised)::text);
     END IF;
-    PERFORM quorate.require_binary(), quorate.watch_types(), quorate.watch_drops(), quorate.watch_long_commands(), quorate.guard_enums(), quorate.hide_from_dumps();
+    PERFORM quorate.require_binary(), quorate.watch_types(), quorate.watch_drops(), quorate.watch_long_commands(), quorate.guard_enums(), quorate.wrap_at_level(), quorate.hide_from_dumps();
 END $$;

@@ -35,7 +35,7 @@ BEGIN
     END IF;
     -- move_to comes first: a note that is half written names a slot which the origin has not reached.
     noted := setval('quorate.move_to', (slot - '0/0')::bigint);
-    noted := setval('quorate.move_from', coalesce(pg_replication_origin_session_progress(false) - '0/0', 0)::bigint);
+    noted := setval('quorate.move_from', coalesce(quorate.own_progress(false) - '0/0', 0)::bigint);
     RETURN setval('quorate.move_by', pg_current_xact_id()::text::bigint);
 END $$;
 
@@ -56,3 +56,7 @@ BEGIN
     END IF;
     RETURN progress;
 END $$;
+
+-- Replay calls these for each batch. They are PostgreSQL's own functions, without the cost of the wrappers in builtins.sql.
+CREATE OR REPLACE FUNCTION quorate.set_progress(pg_lsn, timestamptz) RETURNS void LANGUAGE internal STRICT AS 'pg_replication_origin_xact_setup';
+CREATE OR REPLACE FUNCTION quorate.own_progress(boolean) RETURNS pg_lsn LANGUAGE internal STRICT AS 'pg_replication_origin_session_progress';

@@ -23,6 +23,11 @@ const ownStatement = tracker.OwnStatement
 const roleDefaults = `SELECT pg_catalog.concat(pg_catalog.string_agg(pg_catalog.concat(name, '=', reset_val), ' ' ORDER BY name COLLATE "C")) FROM pg_catalog.pg_settings
 	WHERE source IN ('global', 'database', 'user', 'database user') AND pg_catalog.strpos(name, '.') = 0`
 
+// hasOrigin needs no privilege. A local database lacks the function, and so does one of an earlier version. ts_stat
+// runs a query from a string, which the server does not parse before.
+const hasOrigin = `CASE WHEN pg_catalog.to_regprocedure('quorate.has_origin()') IS NULL THEN false
+	ELSE EXISTS (SELECT FROM pg_catalog.ts_stat('SELECT ''origin''::pg_catalog.tsvector WHERE quorate.has_origin()')) END`
+
 // askState is run in the client's own session, with its rights. $1 are the names of custom
 // settings that it may have. $3 says
 // that the client may know any type by its number. Clients wait for the answer, hundreds of them
@@ -38,6 +43,8 @@ UNION ALL
 SELECT 1, 'immovable', 'it has a cursor WITH HOLD', '', '' WHERE EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE is_holdable)
 UNION ALL
 SELECT 1, 'immovable', 'it has a temporary replication slot', '', '' WHERE EXISTS (SELECT FROM pg_catalog.pg_replication_slots WHERE active_pid = pg_catalog.pg_backend_pid())
+UNION ALL
+SELECT 1, 'immovable', 'it has a replication origin', '', '' WHERE ` + hasOrigin + `
 UNION ALL
 SELECT 1, 'immovable', 'the role that it has set was renamed', '', '' WHERE pg_catalog.current_setting('role') NOT IN ('none', current_user::pg_catalog.text)
 UNION ALL

@@ -189,6 +189,13 @@ func (l *Loaded) makePlain(ctx context.Context) error {
 	for _, object := range lost {
 		l.Notes = append(l.Notes, object+" is left out, because it uses schema quorate: create it again in a cluster")
 	}
+	if len(l.cfg.Tables) == 0 { // otherwise the positions count rows that are left out
+		notes, err := catalog.ReleaseOrigins(ctx, conn)
+		if err != nil {
+			return err
+		}
+		l.Notes = append(l.Notes, notes...)
+	}
 	if err := catalog.Remove(ctx, conn, catalog.UninstallOptions{}); err != nil {
 		return err
 	}

@@ -53,6 +53,9 @@ func ConditionOf(v admin.ClusterStatus) admin.Condition {
 	if unwell := where(v, NeedsAttention); len(unwell) > 0 {
 		return warning(ConditionAttention, showFindings, leader.Name+" leads, and there is a problem in "+names(unwell))
 	}
+	if starting := where(v, func(r admin.RegionStatus) bool { return r.Problems.Has(health.Starting) }); len(starting) > 0 {
+		return warning(ConditionStarting, health.FollowStatus, leader.Name+" leads, and the start is not complete in "+names(starting))
+	}
 	return admin.Condition{Code: ConditionOK, Summary: "all regions are healthy"}
 }
 

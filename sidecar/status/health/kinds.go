@@ -33,6 +33,7 @@ var (
 	Stalled           = define("stalled", Fault, "#a-region-is-stalled")
 	NoLeader          = define("no_leader", Fault, "#no-leader")
 
+	Starting               = defineRoutine("starting")
 	Stale                  = define("stale_membership", Note, inTable)
 	Machine                = define("machine_mismatch", Note, inTable)
 	NoSuccessor            = define("no_successor", Note, inTable)

@@ -80,6 +80,8 @@ func (r *Report) String() string {
 		return faults + "; also: " + notes
 	case faults != "":
 		return faults
+	case r.Kinds().Has(Starting): // it is listed first
+		return notes
 	case notes != "":
 		return "ok, but " + notes
 	}

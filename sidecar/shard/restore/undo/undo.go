@@ -155,6 +155,7 @@ func (tx *transaction) add(c *entry.Change) error {
 			t := tx.table(rel)
 			t.restarted = t.restarted || c.Restart
 		}
+	case c.Op != entry.Message && c.Relation.IsOrigins(): // the applier must not bring the transaction again
 	case c.Op != entry.Message:
 		tx.table(c.Relation)
 	case slices.Contains(harmless, c.Prefix):

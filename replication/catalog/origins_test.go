@@ -1,0 +1,84 @@
+package catalog_test
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/catalog"
+	"quorate/replication/catalog/catalogtest"
+	"quorate/test/skip"
+)
+
+// An earlier version would leave the wrappers behind, so they come with the log level. Uninstall gives the server
+// the positions, and leaves what a user has named after Quorate.
+func TestOriginsFromUpgradeToUninstall(t *testing.T) {
+	t.Parallel()
+	s := postgrestest.Start(t, nil)
+	client := postgrestest.Connect(t, s, "postgres")
+	postgrestest.Exec(t, client, "CREATE ROLE mover", "GRANT EXECUTE ON FUNCTION pg_replication_origin_progress TO mover",
+		"CREATE VIEW reached AS SELECT pg_replication_origin_progress('quorate_migration', false)::text AS lsn",
+		"SELECT pg_create_logical_replication_slot('quorate_backup', 'pgoutput')")
+	const builtIn = "SELECT (SELECT count(*) FROM pg_proc WHERE proname ~ 'replication_origin') || pg_get_viewdef('pg_replication_origin_status')"
+	before := query[string](t, client, builtIn)
+	own := catalogtest.Sidecar(t, s, "postgres")
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelOrigins - 1}); err != nil {
+		t.Fatal(err)
+	}
+	if got := query[string](t, client, builtIn); got != before {
+		t.Errorf("below the level the functions are %s", got)
+	}
+	postgrestest.Exec(t, own, "SELECT quorate.open_fence('main', 1, 1)")
+	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelOrigins); err != nil {
+		t.Fatal(err)
+	}
+	postgrestest.Exec(t, client, "SELECT pg_replication_origin_create('quorate_migration')", "SELECT pg_replication_origin_advance('quorate_migration', '1/5')")
+	const seen = `SELECT concat_ws(' ', (SELECT lsn FROM reached), (SELECT remote_lsn FROM pg_replication_origin_status WHERE external_id = 'quorate_migration'),
+		has_function_privilege('mover', 'pg_replication_origin_progress(text, bool)', 'EXECUTE'), (SELECT string_agg(slot_name, ' ') FROM pg_replication_slots))`
+	const want = "1/5 1/5 t quorate_backup"
+	if got := query[string](t, client, seen+" || ' ' || (SELECT remote_lsn FROM quorate.origin)"); got != want+" 1/5" {
+		t.Errorf("with the wrappers: %s", got)
+	}
+	for range 2 {
+		if err := catalog.Uninstall(ctx(t), own, catalog.UninstallOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		if got := query[string](t, client, seen); got != want || query[string](t, client, builtIn) != before {
+			t.Errorf("after the uninstallation: %s, and the functions are %s", got, query[string](t, client, builtIn))
+		}
+	}
+}
+
+func TestSubscriptionOfPglogicalIsRefused(t *testing.T) {
+	t.Parallel()
+	plain, _ := installed(t)
+	if !query[bool](t, postgrestest.Connect(t, plain, "postgres"), "SELECT EXISTS (SELECT FROM pg_available_extensions WHERE name = 'pglogical')") {
+		skip.Because(t, skip.NoThirdParty, "pglogical")
+	}
+	s := postgrestest.Start(t, map[string]string{"shared_preload_libraries": "pglogical"})
+	own, client := catalogtest.Sidecar(t, s, "postgres"), postgrestest.Connect(t, s, "postgres")
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
+		t.Fatal(err)
+	}
+	postgrestest.Exec(t, own, "SELECT quorate.open_fence('main', 1, 1)")
+	postgrestest.Exec(t, client, "CREATE EXTENSION pglogical")
+	subscribe := func() *pgconn.PgError {
+		_, err := client.Exec(ctx(t), "SELECT pglogical.create_subscription('move', 'host=/nonexistent')")
+		refusal, ok := errors.AsType[*pgconn.PgError](err)
+		if !ok {
+			t.Fatalf("a subscription without a node: %v", err)
+		}
+		return refusal
+	}
+	if refusal := subscribe(); refusal.Code != "0A000" || refusal.Hint != "To bring data in from another server, see docs/guides/moving-in.md." {
+		t.Errorf("in a cluster: %v, %s", refusal, refusal.Hint)
+	}
+	if err := catalog.Uninstall(ctx(t), own, catalog.UninstallOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	if refusal := subscribe(); refusal.Message != "local pglogical node not found" {
+		t.Errorf("pglogical's own function should answer now: %v", refusal)
+	}
+}
