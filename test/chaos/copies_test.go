@@ -65,6 +65,7 @@ func (c *copies) expects(why cause) bool {
 func startUnderFaults(t *testing.T, o cluster.Options) *run {
 	t.Helper()
 	o.AllowCopies = true
+	o.OnDisk = true
 	r := newRun(t, cluster.Start(t, o))
 	r.copies.incarnations, r.copies.judged, r.copies.causes = map[string]int64{}, map[string]int{}, map[string][]cause{}
 	r.Do("note the first databases", func(ctx context.Context) error {

@@ -51,6 +51,7 @@ func TestScenarios(t *testing.T) {
 		t.Run(s.name, func(t *testing.T) {
 			o := options()
 			o.Regions = 3
+			o.OnDisk = true
 			r := newRun(t, cluster.Start(t, o))
 			defer r.report()
 			s.play(t, r)

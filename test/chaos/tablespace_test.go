@@ -24,7 +24,7 @@ func TestHangingTablespace(t *testing.T) {
 	if os.Getuid() != 0 {
 		skip.Because(t, skip.NoRoot, "only root can mount and freeze a file system")
 	}
-	c := cluster.Start(t, cluster.Options{Regions: 3, Settings: map[string]string{"stall_timeout": "4500ms"}})
+	c := cluster.Start(t, cluster.Options{Regions: 3, OnDisk: true, Settings: map[string]string{"stall_timeout": "4500ms"}})
 	old := c.Leader()
 	var others []string
 	for _, name := range c.Names {

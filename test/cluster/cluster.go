@@ -60,6 +60,9 @@ type Options struct {
 
 	Worn bool // the servers are worn ones, whatever postgrestest.WornVariable says
 
+	// OnDisk keeps the cluster's files on a disk, where a flush takes time. Otherwise they are in memory if there is room.
+	OnDisk bool
+
 	OrdinaryRole bool // the sidecars' role is no superuser
 
 	// AllowStops and AllowCopies let every region stop replay, or take a new copy, any number of
@@ -145,7 +148,11 @@ func Daemon(t testing.TB) string {
 func Start(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	postgrestest.SkipIfShort(t)
-	dir, err := os.MkdirTemp("/tmp", "quorate-cluster-")
+	root := postgrestest.InMemory()
+	if o.OnDisk {
+		root = postgrestest.OnDisk
+	}
+	dir, err := os.MkdirTemp(root, "quorate-cluster-")
 	if err != nil {
 		t.Fatal(err)
 	}

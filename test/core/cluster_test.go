@@ -34,6 +34,7 @@ func start(t *testing.T, lease string, o cluster.Options) *testCluster {
 	t.Helper()
 	t.Parallel()
 	o.Regions, o.Settings = 3, map[string]string{"consensus.lease_duration": lease}
+	o.OnDisk = true
 	c := &testCluster{Cluster: cluster.Start(t, o), t: t}
 	t.Logf("PostgreSQL %s", value[string](c, c.DSN(c.Names[0]), "SHOW server_version"))
 	c.startLoad("public")

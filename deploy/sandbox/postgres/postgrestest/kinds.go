@@ -52,19 +52,19 @@ func StartWorn(t testing.TB, w postgres.Wear, settings map[string]string) *postg
 	t.Helper()
 	SkipIfShort(t)
 	skipOtherVersions(t)
-	return startUntilEnd(t, &postgres.Server{Settings: settings, Wear: &w}, inMemory(), nil)
+	return startUntilEnd(t, &postgres.Server{Settings: settings, Wear: &w}, InMemory(), nil)
 }
 
-// onDisk is no directory of the test's, because user postgres may be unable to enter the parents of those.
-const onDisk = "/tmp"
+// OnDisk is no directory of the test's, because user postgres may be unable to enter the parents of those.
+const OnDisk = "/tmp"
 
-// inMemory returns the directory for servers whose disks do not matter. They still call fsync, and survive kill -9 as
+// InMemory returns the directory for servers whose disks do not matter. They still call fsync, and survive kill -9 as
 // on a disk.
-func inMemory() string {
+func InMemory() string {
 	const directory, roomBytes = "/dev/shm", 8 << 30
 	var fs syscall.Statfs_t
 	if syscall.Statfs(directory, &fs) != nil || fs.Bavail*uint64(fs.Bsize) < roomBytes {
-		return onDisk
+		return OnDisk
 	}
 	return directory
 }

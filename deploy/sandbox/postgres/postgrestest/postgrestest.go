@@ -39,7 +39,7 @@ func Start(t testing.TB, settings map[string]string) *postgres.Server {
 func StartFrom(t testing.TB, bin string, settings map[string]string) *postgres.Server {
 	t.Helper()
 	SkipIfShort(t)
-	return startUntilEnd(t, &postgres.Server{BinDir: bin, Settings: settings, Wear: wear(t.Name(), ofOneTest)}, onDisk, nil)
+	return startUntilEnd(t, &postgres.Server{BinDir: bin, Settings: settings, Wear: wear(t.Name(), ofOneTest)}, InMemory(), nil)
 }
 
 func startUntilEnd(t testing.TB, s *postgres.Server, root string, original *postgres.Server) *postgres.Server {
@@ -71,7 +71,7 @@ func (s *Shared) Server(t testing.TB) *postgres.Server {
 	SkipIfShort(t)
 	s.once.Do(func() {
 		s.server = &postgres.Server{Settings: s.Settings, Wear: wear("", ofManyTests)}
-		s.err = start(s.server, inMemory(), nil)
+		s.err = start(s.server, InMemory(), nil)
 	})
 	if s.err != nil {
 		t.Fatal(s.err)
@@ -86,14 +86,14 @@ func (s *Shared) Copy(t testing.TB, prepare func(*postgres.Server) error) *postg
 	SkipIfShort(t)
 	s.once.Do(func() {
 		s.server = &postgres.Server{Settings: s.Settings, Wear: wear("", postgres.Wear{})}
-		if s.err = start(s.server, inMemory(), nil); s.err == nil {
+		if s.err = start(s.server, InMemory(), nil); s.err == nil {
 			s.err = errors.Join(prepare(s.server), s.server.Stop(context.Background(), syscall.SIGINT))
 		}
 	})
 	if s.err != nil {
 		t.Fatal(s.err)
 	}
-	return startUntilEnd(t, &postgres.Server{BinDir: s.server.BinDir, Settings: s.Settings, Wear: wear(t.Name(), ofOneTest)}, inMemory(), s.server)
+	return startUntilEnd(t, &postgres.Server{BinDir: s.server.BinDir, Settings: s.Settings, Wear: wear(t.Name(), ofOneTest)}, InMemory(), s.server)
 }
 
 // Run is TestMain of a package whose tests share servers. It does not return.
