@@ -161,7 +161,7 @@ func TestDefaultsChangeNoSession(t *testing.T) {
 	postgrestest.Exec(t, first, "CREATE ROLE owner", "CREATE DATABASE app OWNER owner", "CREATE ROLE sidecar LOGIN REPLICATION IN ROLE owner, postgres",
 		"CREATE ACCESS METHOD pile TYPE TABLE HANDLER heap_tableam_handler", "LOAD 'plpgsql'")
 	others := postgrestest.OtherValues(t, first, "user", "superuser")
-	maps.Copy(others, map[string]string{"default_table_access_method": "pile", "quorate.commit": "early", "quorate.shard": "eu", "pgaudit.log": "all", "pgaudit.role": "owner"})
+	maps.Copy(others, map[string]string{"default_table_access_method": "pile", "quorate.commit": "early", "quorate.shard": "eu", "quorate.sidecar": "off", "pgaudit.log": "all", "pgaudit.role": "owner"})
 	ours := allFixed(num)
 	for name := range ours {
 		if _, has := others[name]; !has {
