@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -31,9 +32,35 @@ const (
 	ajarTries = 3
 	// writerWithin is how long a commit that has changed the database may keep a login waiting. That commit may need the new session.
 	writerWithin = time.Second
-	// ajarLock is the advisory lock, in database postgres, with which sessions take turns to open a database.
-	ajarLock = "8175557383553182066"
+	// loginsHeldMax bounds HoldLogins. By then the client's command has locked the row, and a login waits for that.
+	loginsHeldMax = 1500 * time.Millisecond
 )
+
+// ajarLock returns the key of the advisory lock, in database postgres, with which sessions take turns to change a closed database.
+func ajarLock(database string) string {
+	return "8175557383553182066 # pg_catalog.hashtext(" + sqltext.Literal(database) + ")"
+}
+
+// IsClosedByOwner reports whether a login of the sidecar would have to open a database.
+func IsClosedByOwner(ctx context.Context, conn *pgx.Conn, database string) (closed bool, err error) {
+	err = conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_catalog.pg_database d WHERE d.datname = $1 AND "+HasSetting(ClosedSetting)+")", database).Scan(&closed)
+	if err != nil {
+		return false, fmt.Errorf("check whether database %s is closed: %w", database, err)
+	}
+	return closed, nil
+}
+
+// HoldLogins waits for the logins that have opened a database, and holds further ones back until release is called, or
+// for loginsHeldMax. Of two concurrent ALTER DATABASE, PostgreSQL fails the second, and that must not be a client's.
+// conn is with database postgres. Unless there is an error, the end of the hold closes it.
+func HoldLogins(ctx context.Context, conn *pgx.Conn, database string) (release func(), err error) {
+	if _, err := conn.Exec(ctx, "SELECT pg_catalog.pg_advisory_lock_shared("+ajarLock(database)+")"); err != nil {
+		return nil, fmt.Errorf("wait for the sidecar's logins to database %s: %w", database, err)
+	}
+	release = sync.OnceFunc(func() { Close(conn) })
+	time.AfterFunc(loginsHeldMax, release)
+	return release, nil
+}
 
 // HasSetting returns an SQL condition on the row d of pg_database: the database has a setting for all roles.
 func HasSetting(name string) string {
@@ -92,6 +119,9 @@ func whileAjar(ctx context.Context, cfg *pgconn.Config, sessionName string, ente
 	if _, err := door.value(ctx, becomeSuperuser); err != nil {
 		return "", err
 	}
+	if _, err := door.value(ctx, "SELECT pg_catalog.pg_advisory_lock("+ajarLock(name)+")"); err != nil {
+		return closedByOwner, err // only such a database is locked for long
+	}
 	if err := door.awaitWriter(ctx); err != nil {
 		return "", err
 	}
@@ -143,7 +173,7 @@ func (d ajarDoor) open(ctx context.Context) error {
 	// ALTER DATABASE without options only locks the row in pg_database. Unlike FOR UPDATE, it takes its locks in the same
 	// order as any other ALTER DATABASE.
 	lock := "BEGIN; " + d.alter + "; "
-	limit, err := d.value(ctx, "SELECT pg_catalog.pg_advisory_lock("+ajarLock+"); SET lock_timeout = '1s'; "+lock+
+	limit, err := d.value(ctx, "SET lock_timeout = '1s'; "+lock+
 		"SELECT d.datconnlimit"+d.row+" AND NOT d.datallowconn AND "+HasSetting(ClosedSetting)+" AND NOT "+HasSetting(LimitSetting))
 	if limit == "" {
 		return err

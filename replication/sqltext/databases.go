@@ -16,13 +16,13 @@ const (
 	CreateDatabase DatabaseVerb = iota + 1
 	DropDatabase
 	RenameDatabase
-	RestrictDatabase // ALTER DATABASE with AccessOptions
+	AlterDatabase // any other ALTER DATABASE
 )
 
 // RunsAlone reports whether the server refuses such a command in a transaction block, and commits it at once.
 func (v DatabaseVerb) RunsAlone() bool { return v == CreateDatabase || v == DropDatabase }
 
-// DatabaseCommand is a statement that creates, drops, renames or restricts a database. Its names are those that the server sees.
+// DatabaseCommand is a statement that creates, drops, renames or alters a database. Its names are those that the server sees.
 type DatabaseCommand struct {
 	Verb DatabaseVerb
 	Name string
@@ -31,15 +31,14 @@ type DatabaseCommand struct {
 	Locale                         LocaleOptions // of CreateDatabase
 	Force                          bool          // of DropDatabase
 	NewName                        string        // of RenameDatabase
-	Access                         AccessOptions // of CreateDatabase and RestrictDatabase
+	Access                         AccessOptions // of CreateDatabase and AlterDatabase
 }
 
-// AccessOptions are those that keep sessions out of a database, or let them in again. The zero value changes neither.
+// AccessOptions are those that keep sessions out of a database. The zero value keeps none out.
 type AccessOptions struct {
 	Closed  bool // ALLOW_CONNECTIONS false
 	Limited bool // CONNECTION LIMIT is Limit
 	Limit   int
-	Opened  bool // ALLOW_CONNECTIONS true
 }
 
 // LocaleOptions are those of CREATE DATABASE that not every server may know. An empty one was not given.
@@ -103,8 +102,10 @@ func (s tokens) databaseCommand() (c DatabaseCommand, ok bool) {
 		c.Verb, c.NewName = RenameDatabase, DatabaseName(rest.at(2).text)
 		return c, len(rest) == 3 && rest[1].is("to") && rest[2].identifier()
 	case s[0].is("alter"):
-		c.Verb, c.Access = RestrictDatabase, rest.access()
-		return c, !rest.at(0).isAny("set", "reset", "owner") && c.Access != AccessOptions{}
+		if c.Verb = AlterDatabase; !rest.at(0).isAny("set", "reset", "owner") {
+			c.Access = rest.access()
+		}
+		return c, true
 	}
 	if rest.at(0).is("with") {
 		rest = rest[1:]
@@ -115,7 +116,7 @@ func (s tokens) databaseCommand() (c DatabaseCommand, ok bool) {
 
 func (s tokens) access() (a AccessOptions) {
 	allow := strings.ToLower(s.option("allow_connections"))
-	a.Closed, a.Opened = slices.Contains([]string{"false", "off", "0"}, allow), slices.Contains([]string{"true", "on", "1"}, allow)
+	a.Closed = slices.Contains([]string{"false", "off", "0"}, allow)
 	if limit, err := strconv.Atoi(s.option("connection_limit")); err == nil && limit >= 0 {
 		a.Limited, a.Limit = true, limit
 	}

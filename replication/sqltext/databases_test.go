@@ -23,10 +23,10 @@ func TestDatabaseCommands(t *testing.T) {
 		"DROP DATABASE " + strings.Repeat("ä", 40): {{Verb: DropDatabase, Name: strings.Repeat("ä", 31)}},
 		"BEGIN; ALTER DATABASE a RENAME TO b; ALTER DATABASE c RENAME TO a; COMMIT": {{Verb: RenameDatabase, Name: "a", NewName: "b"}, {Verb: RenameDatabase, Name: "c", NewName: "a"}},
 
-		"SELECT; ALTER DATABASE a WITH IS_TEMPLATE 1 ALLOW_CONNECTIONS = 'Off'": {{Verb: RestrictDatabase, Name: "a", Access: AccessOptions{Closed: true}}},
+		"SELECT; ALTER DATABASE a WITH IS_TEMPLATE 1 ALLOW_CONNECTIONS = 'Off'": {{Verb: AlterDatabase, Name: "a", Access: AccessOptions{Closed: true}}},
 		"CREATE DATABASE a CONNECTION LIMIT 12 ALLOW_CONNECTIONS 0":             {{Verb: CreateDatabase, Name: "a", Access: AccessOptions{Closed: true, Limited: true, Limit: 12}}},
-		"ALTER DATABASE a ALLOW_CONNECTIONS true CONNECTION LIMIT=-1":           {{Verb: RestrictDatabase, Name: "a", Access: AccessOptions{Opened: true}}},
-		"ALTER DATABASE a CONNECTION LIMIT -1":                                  nil,
+		"ALTER DATABASE a ALLOW_CONNECTIONS true CONNECTION LIMIT=-1":           {{Verb: AlterDatabase, Name: "a"}},
+		"ALTER DATABASE a SET allow_connections = off":                          {{Verb: AlterDatabase, Name: "a"}},
 
 		// The server refuses these, or they do something else.
 		"DROP DATABASE a (FORCE); SELECT 1": nil,
@@ -34,7 +34,6 @@ func TestDatabaseCommands(t *testing.T) {
 		"DROP DATABASE a b":                 nil,
 		"DROP DATABASE":                     nil,
 		`DROP DATABASE U&"\0061"`:           nil,
-		"ALTER DATABASE a OWNER TO b":       nil,
 		"SELECT '; DROP DATABASE a'":        nil,
 		"DROP TABLE database":               nil,
 		"":                                  nil,

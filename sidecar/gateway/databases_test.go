@@ -86,7 +86,9 @@ func (l *listing) ExpectCreation(context.Context, string, uint32) (*further.Arri
 
 func (l *listing) CheckCreation(context.Context, further.Creation) error { return nil }
 
-func (l *listing) CheckAccess(context.Context, string, sqltext.AccessOptions) error { return nil }
+func (l *listing) PrepareChange(context.Context, string, sqltext.AccessOptions) (func(), error) {
+	return nil, nil
+}
 
 func TestFurtherDatabases(t *testing.T) {
 	t.Parallel()

@@ -299,10 +299,10 @@ func (r Routes) ExpectCreation(ctx context.Context, name string, process uint32)
 	return further.ExpectCreation(ctx, name, process)
 }
 
-// CheckAccess is database.Set.CheckAccess. Without a connection it leaves the command to the vetting of its commit.
-func (r Routes) CheckAccess(ctx context.Context, name string, a sqltext.AccessOptions) error {
+// PrepareChange is database.Set.PrepareChange. Without a connection it leaves the command to the vetting of its commit.
+func (r Routes) PrepareChange(ctx context.Context, name string, a sqltext.AccessOptions) (end func(), err error) {
 	if further := r.present(); further != nil {
-		return further.CheckAccess(ctx, name, a)
+		return further.PrepareChange(ctx, name, a)
 	}
-	return nil
+	return nil, nil
 }

@@ -10,9 +10,11 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/replication/pgsession"
 	"quorate/sidecar/postgres/pgserver"
 )
 
@@ -23,6 +25,7 @@ func TestClosedDatabases(t *testing.T) {
 	c.Exec(c.Leader(), "CREATE ROLE keeper LOGIN CREATEDB PASSWORD 'keeper'", "CREATE TABLE orders (n int)")
 	c.scenario(t, "the usual scripts drop a database", usualScriptsDrop)
 	c.scenario(t, "a database is opened just after its sessions were ended", openedAfterSessionsEnded)
+	c.scenario(t, "a closed database is altered while the sidecar enters it", alteredBesideALogin)
 	c.scenario(t, "a transaction that closes a database stays whole", closingTransactionStaysWhole)
 	c.scenario(t, "a closed database stays closed and whole", closedDatabaseStaysWhole)
 }
@@ -98,6 +101,33 @@ func openedAfterSessionsEnded(t *testing.T, c *Cluster) {
 		t.Errorf("%s has ballot %d instead of %d", leader, now, ballot)
 	}
 	postgrestest.Exec(t, keeperIn(t, c, leader, "postgres"), "DROP DATABASE staging")
+}
+
+// A login to a closed database alters it too. The test makes one as the sidecar does, which lasts until the client's command waits.
+func alteredBesideALogin(t *testing.T, c *Cluster) {
+	leader := c.Leader()
+	owner := keeperIn(t, c, leader, "postgres")
+	postgrestest.Exec(t, owner, "CREATE DATABASE staging", "ALTER DATABASE staging ALLOW_CONNECTIONS false")
+	cfg, err := pgconn.ParseConfig(c.DSN(leader))
+	if err != nil {
+		t.Fatal(err)
+	}
+	cfg.Database, cfg.RuntimeParams["synchronous_commit"] = "staging", "local"
+	for _, change := range []string{"SET work_mem = '5MB'", "ALLOW_CONNECTIONS true"} {
+		ajar, leave, left := make(chan struct{}), make(chan struct{}), make(chan error, 1)
+		go func() {
+			left <- pgsession.RunAjar(t.Context(), cfg, "login", func() error { close(ajar); <-leave; return nil })
+		}()
+		<-ajar
+		altered := later(t, owner, "ALTER DATABASE staging "+change)
+		c.awaitIn("postgres", "SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted)::text", "true", leader)
+		close(leave)
+		if err := errors.Join(<-left, <-altered); err != nil {
+			t.Fatalf("%s: %v", change, err)
+		}
+	}
+	c.awaitIn("staging", "SELECT current_setting('work_mem')", "5MB", c.Names...)
+	postgrestest.Exec(t, owner, "DROP DATABASE staging")
 }
 
 // The leader ends the session of such a transaction, because its locks are in the way.

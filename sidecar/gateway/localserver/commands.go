@@ -68,8 +68,8 @@ func (c commands) makeWay(ctx context.Context, command sqltext.DatabaseCommand) 
 	switch {
 	case databases == nil || shards == nil || !utf8.ValidString(command.Name+command.Template+command.Tablespace+command.Encoding+fmt.Sprint(command.Locale)):
 		return nil, nil
-	case command.Verb == sqltext.RestrictDatabase:
-		return nil, (*databases).CheckAccess(ctx, command.Name, command.Access)
+	case command.Verb == sqltext.AlterDatabase:
+		return (*databases).PrepareChange(ctx, command.Name, command.Access)
 	case !creates && command.Name == c.database: // the server refuses that
 		return nil, nil
 	case shards.TakesWrites(routing.MainShard):

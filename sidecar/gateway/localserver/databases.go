@@ -43,8 +43,9 @@ type Databases interface {
 	CheckCreation(context.Context, database.Creation) error
 	// ExpectCreation announces the CREATE DATABASE of a server process. It returns nil if nothing has to follow the command.
 	ExpectCreation(ctx context.Context, name string, process uint32) (*database.Arrival, error)
-	// CheckAccess returns such a refusal for options that would keep the sidecar out of a further database.
-	CheckAccess(ctx context.Context, name string, _ sqltext.AccessOptions) error
+	// PrepareChange precedes an ALTER DATABASE. It returns such a refusal for options that would keep the sidecar out of a
+	// further database. end, unless it is nil, follows the command's transaction.
+	PrepareChange(ctx context.Context, name string, _ sqltext.AccessOptions) (end func(), err error)
 }
 
 // ServeDatabases gives the gateway the further databases. Call it before Join.

@@ -22,29 +22,39 @@ import (
 // ALLOW_CONNECTIONS false keeps its meaning: the leader adds a setting to the database before it confirms that command.
 // The setting makes the other regions close the database too, and lets package pgsession enter it.
 
-// CheckAccess returns why a further database cannot have some options, as a *pgconn.PgError. It is called before the command.
-func (s *Set) CheckAccess(ctx context.Context, name string, a sqltext.AccessOptions) error {
+// PrepareChange precedes a client's ALTER DATABASE. It returns why a further database cannot have some options, as a
+// *pgconn.PgError. If the database is closed, the sidecar's logins there wait until end is called, which is nil otherwise.
+func (s *Set) PrepareChange(ctx context.Context, name string, a sqltext.AccessOptions) (end func(), err error) {
 	s.mu.Lock()
 	record, further := s.named(name)
 	s.mu.Unlock()
-	if further && a.Opened {
-		s.awaitSessions(ctx, record.ID)
+	if !further {
+		return nil, nil
 	}
-	if a.Closed = a.Closed && !s.closes(); !further || !a.Closed && !a.Limited {
-		return nil
-	}
-	conn, err := s.cfg.Server.Connect(ctx, purpose.Databases)
+	conn, err := s.cfg.Server.ConnectToServer(ctx, purpose.Databases)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer pgsession.Close(conn)
-	return checkAccess(ctx, conn, name, a)
+	defer func() {
+		if end == nil {
+			pgsession.Close(conn)
+		}
+	}()
+	a.Closed = a.Closed && !s.closes()
+	if err := checkAccess(ctx, conn, name, a); err != nil {
+		return nil, err
+	}
+	if closed, err := pgsession.IsClosedByOwner(ctx, conn, name); !closed {
+		return nil, err
+	}
+	s.awaitSessions(ctx, record.ID)
+	return pgsession.HoldLogins(ctx, conn, name)
 }
 
 // sessionsWithin bounds awaitSessions.
 const sessionsWithin = 5 * time.Second
 
-// awaitSessions returns when the sessions of a database that were ended have been replaced. The commit that opens a
+// awaitSessions returns when the sessions of a database that were ended have been replaced. The commit that alters a
 // closed database waits for them, and its lock would keep them out. If this fails, that commit's session may be ended.
 func (s *Set) awaitSessions(ctx context.Context, id entry.Database) {
 	d, now := s.WithID(id), s.standing()
