@@ -101,43 +101,6 @@ type foreignTerm struct {
 	term paxosgroup.Ballot
 }
 
-// slotTimes remembers approximately when slots were chosen here. The longer ago that is, the
-// fewer of them it remembers.
-type slotTimes struct {
-	slots []paxosgroup.Slot
-	times []time.Time
-}
-
-const slotTimesMax = 4096
-
-func (t *slotTimes) add(slot paxosgroup.Slot, now time.Time) {
-	if n := len(t.times); n > 0 && now.Sub(t.times[n-1]) < 100*time.Millisecond {
-		t.slots[n-1] = slot // the older time gives the upper bound of the lag
-		return
-	}
-	if len(t.slots) == slotTimesMax { // join each two
-		for i := range slotTimesMax / 2 {
-			t.slots[i], t.times[i] = t.slots[2*i+1], t.times[2*i]
-		}
-		t.slots, t.times = t.slots[:slotTimesMax/2], t.times[:slotTimesMax/2]
-	}
-	t.slots = append(t.slots, slot)
-	t.times = append(t.times, now)
-}
-
-// lag returns how long ago the slot after applied was chosen.
-func (t *slotTimes) lag(applied, learned paxosgroup.Slot, now time.Time) time.Duration {
-	if applied >= learned {
-		return 0
-	}
-	for i, s := range t.slots {
-		if s > applied {
-			return now.Sub(t.times[i])
-		}
-	}
-	return 0
-}
-
 // Learn reads the log once, in order, until ctx ends: terms, placements, and this incarnation's commits.
 func (s *Shard) Learn(ctx context.Context) error {
 	s.mu.Lock()

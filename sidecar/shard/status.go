@@ -15,7 +15,12 @@ import (
 
 // Status returns the state of this region and, with all, of the others.
 func (s *Shard) Status(ctx context.Context, all bool) admin.ClusterStatus {
-	return s.others.Status(ctx, s.RegionStatus(), s.set.clusterID, s.group.Status().Membership, all)
+	return s.withArrears(s.others.Status(ctx, s.RegionStatus(), s.set.clusterID, s.group.Status().Membership, all))
+}
+
+// LatestStatus is Status with what the other regions answered last.
+func (s *Shard) LatestStatus() admin.ClusterStatus {
+	return s.withArrears(s.others.Latest(s.RegionStatus(), s.group.Status().Membership))
 }
 
 // RegionStatus implements cluster.Serving: it returns the state of this region without

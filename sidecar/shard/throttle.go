@@ -84,24 +84,6 @@ func (p *pacer) lag(st paxosgroup.Status, others followers, now time.Time, behin
 	return lags[min(needed, len(lags))-1]
 }
 
-// unreceived returns the age of the oldest entry that this region's log lacks, if the leader has reported that the
-// log is behind and it ends at the given slot; else 0.
-func (s *Shard) unreceived(learned paxosgroup.Slot) time.Duration {
-	if a := s.group.Status().Arrears; learned < a.Slot {
-		return s.set.now().Sub(a.Since)
-	}
-	return 0
-}
-
-// ownLag returns how far this region's database is behind, whether or not its log has the entries. The caller holds mu.
-func (s *Shard) ownLag(standsStill bool, now time.Time) time.Duration {
-	if standsStill || s.role.held {
-		s.role.catchUp.Interrupt()
-	}
-	applied, learned := s.role.applied, s.view.learned
-	return max(s.role.catchUp.Lag(now, uint64(learned-min(learned, applied)), s.view.chosenAt.lag(applied, learned, now)), s.unreceived(learned))
-}
-
 // slowed says that replay is behind, names the disk or the table that keeps it there if one does, and says
 // how to look at it; "": it is not behind. The caller holds mu.
 func (s *Shard) slowed(lag time.Duration) (text, fix string) {

@@ -163,14 +163,14 @@ func (p *Publisher) statesOf(ctx context.Context, parts []*shard.Shard, v *views
 	for _, part := range parts {
 		shown := v.shown[part]
 		if p.Database != 0 {
-			states = append(states, p.shows(part, part.Peers().Latest(part.RegionStatus(), part.Group().Status().Membership)))
+			states = append(states, p.shows(part, part.LatestStatus()))
 			continue
 		}
 		if part.IsMain() {
 			states = append(states, p.shows(part, part.Status(ctx, true)))
 			continue
 		}
-		state := p.shows(part, part.Peers().Latest(part.RegionStatus(), part.Group().Status().Membership))
+		state := p.shows(part, part.LatestStatus())
 		if lasting := lastingOf(state); lasting != shown.state || time.Since(shown.at) > restsFor {
 			shown.state, shown.at = lasting, time.Now()
 			states = append(states, state)

@@ -1,0 +1,92 @@
+package shard
+
+import (
+	"slices"
+	"time"
+
+	"quorate/paxosgroup"
+	"quorate/sidecar/status/admin"
+)
+
+// slotTimes remembers approximately when slots were chosen. The longer ago that is, the fewer of them it remembers.
+type slotTimes struct {
+	slots []paxosgroup.Slot
+	times []time.Time
+}
+
+const (
+	slotTimesMax = 4096
+	// A time may be too early by this part of its age. A year then takes less than a third of slotTimesMax.
+	slotTimesPrecision = 32
+)
+
+func (t *slotTimes) add(slot paxosgroup.Slot, now time.Time) {
+	if n := len(t.times); n > 0 && now.Sub(t.times[n-1]) < 100*time.Millisecond {
+		t.slots[n-1] = slot // the older time gives the upper bound of the lag
+		return
+	}
+	if len(t.slots) >= slotTimesMax {
+		t.thin(now)
+	}
+	t.slots = append(t.slots, slot)
+	t.times = append(t.times, now)
+}
+
+// thin joins neighbours that are close to each other for their age.
+func (t *slotTimes) thin(now time.Time) {
+	last := 0
+	for i := 1; i < len(t.slots); i++ {
+		if i+1 == len(t.slots) || t.times[i+1].Sub(t.times[last]) > now.Sub(t.times[i+1])/slotTimesPrecision {
+			last++
+			t.times[last] = t.times[i]
+		}
+		t.slots[last] = t.slots[i]
+	}
+	t.slots, t.times = t.slots[:last+1], t.times[:last+1]
+}
+
+// lag returns how long ago the slot after applied was chosen.
+func (t *slotTimes) lag(applied, learned paxosgroup.Slot, now time.Time) time.Duration {
+	if applied >= learned {
+		return 0
+	}
+	if i := slices.IndexFunc(t.slots, func(s paxosgroup.Slot) bool { return s > applied }); i >= 0 {
+		return now.Sub(t.times[i])
+	}
+	return 0
+}
+
+// unreceived returns the age of the oldest entry that this region's log lacks, if the leader has reported that the
+// log is behind and it ends at the given slot; else 0.
+func (s *Shard) unreceived(learned paxosgroup.Slot) time.Duration {
+	if a := s.group.Status().Arrears; learned < a.Slot {
+		return s.set.now().Sub(a.Since)
+	}
+	return 0
+}
+
+// ownLag returns how far this region's database is behind, whether or not its log has the entries. The caller holds mu.
+func (s *Shard) ownLag(standsStill bool, now time.Time) time.Duration {
+	if standsStill || s.role.held {
+		s.role.catchUp.Interrupt()
+	}
+	applied, learned := s.role.applied, s.view.learned
+	return max(s.role.catchUp.Lag(now, uint64(learned-min(learned, applied)), s.view.chosenAt.lag(applied, learned, now)), s.unreceived(learned))
+}
+
+// answerAgeMax is how old another region's latest answer can be. That region may have younger entries by now.
+const answerAgeMax = 3 * time.Second
+
+// withArrears raises the lag of the regions that lack old entries of this region's log. A region that hears no leader
+// does not know of these entries, and the last answer of a silent one stays as it was.
+func (s *Shard) withArrears(status admin.ClusterStatus) admin.ClusterStatus {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	for i := range status.Regions {
+		if r := &status.Regions[i]; r.Applied != 0 && s.view.chosenAt.lag(r.Chosen, s.view.learned, now) > answerAgeMax {
+			r.Lag = max(r.Lag, s.view.chosenAt.lag(r.Applied, s.view.learned, now))
+		}
+	}
+	return status
+}
