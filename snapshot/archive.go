@@ -10,10 +10,10 @@ import (
 	"path/filepath"
 	"regexp"
 
-	"quorate/snapshot/snapshotpb"
-
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"quorate/snapshot/snapshotpb"
 )
 
 // archive is the schema as written by pg_dump, with lists of what to restore from it.

@@ -106,6 +106,14 @@ func (s *Server) resumable(id uint64) (*image, error) {
 	return nil, errGivenUp
 }
 
+// hasCompleted reports whether the image of a further database is complete. A break may have lost the answer that said so.
+func (s *Server) hasCompleted(id uint64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	img := s.images[id]
+	return img != nil && img.completed.Load()
+}
+
 // Hold implements the service.
 func (s *Server) Hold(req *snapshotpb.HoldRequest, stream grpc.ServerStreamingServer[snapshotpb.Manifest]) error {
 	img, err := s.resumable(req.Image)

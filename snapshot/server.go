@@ -362,6 +362,9 @@ func newDump(ctx context.Context, binDir, connString string, serverVersionNum in
 
 // Complete implements the service.
 func (s *Server) Complete(ctx context.Context, req *snapshotpb.CompleteRequest) (*snapshotpb.CompleteResponse, error) {
+	if s.hasCompleted(req.Image) {
+		return &snapshotpb.CompleteResponse{}, nil
+	}
 	img, done, err := s.use(req.Image)
 	if err != nil {
 		return nil, err

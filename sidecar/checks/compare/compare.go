@@ -17,6 +17,7 @@ import (
 	"quorate/replication/verify"
 	"quorate/sidecar/checks/compare/verifypb"
 	"quorate/sidecar/cluster"
+	"quorate/sidecar/host/link"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/status/admin"
@@ -26,7 +27,7 @@ const (
 	// partsAhead is how many parts may be in the log that a region has not compared yet.
 	partsAhead = 4
 	// comparedWithin is how long a region that answers may take for the next part before the
-	// run continues without it.
+	// run continues without it. The time begins again while the entries before that part are still arriving there.
 	comparedWithin = 30 * time.Second
 	// answersWithin is how long one may give no answer.
 	answersWithin = 5 * time.Second
@@ -83,7 +84,7 @@ func (c *Comparer) begin(ctx context.Context, s *shard.Shard, further string) (r
 		return nil, nil, err
 	}
 	end = func() { conn.Close(context.WithoutCancel(ctx)) }
-	run = &verifyRun{peers: s.Peers(), mainPeers: c.shards.Main().Peers(), clusterID: c.clusterID, name: pgserver.NewIncarnation().String()}
+	run = &verifyRun{log: s.Group().Status, peers: s.Peers(), mainPeers: c.shards.Main().Peers(), clusterID: c.clusterID, name: pgserver.NewIncarnation().String()}
 	if run.leader, err = verify.NewLeader(ctx, conn, run.name); err != nil {
 		end()
 		return nil, nil, err
@@ -103,6 +104,7 @@ type verifyRun struct {
 	clusterID uint64
 	peers     *cluster.Regions // as they are in the shard
 	mainPeers *cluster.Regions
+	log       func() paxosgroup.Status
 	leader    *verify.Leader
 	regions   []*comparedRegion
 }
@@ -143,13 +145,17 @@ func (v *verifyRun) leaveOutSilent(ctx context.Context) {
 // catchUp returns when every region has compared all but the last few parts, or was
 // dropped from the run.
 func (v *verifyRun) catchUp(ctx context.Context, ahead int) error {
+	sent := v.log().Chosen
 	for _, r := range v.regions {
-		progress, heard := time.Now(), time.Now()
+		progress, heard, arrived := time.Now(), time.Now(), paxosgroup.Slot(0)
 		for r.lost == "" && r.done < v.leader.Sent()-ahead {
 			before := r.done
 			err := v.ask(ctx, r)
 			if err == nil {
 				heard = time.Now()
+			}
+			if has := min(v.arrivedIn(r.name), sent); has > arrived {
+				progress, arrived = time.Now(), has
 			}
 			switch {
 			case ctx.Err() != nil:
@@ -172,14 +178,23 @@ func (v *verifyRun) catchUp(ctx context.Context, ahead int) error {
 	return nil
 }
 
+// arrivedIn returns how far a region has the log.
+func (v *verifyRun) arrivedIn(region string) paxosgroup.Slot {
+	st := v.log()
+	for _, p := range st.Peers {
+		if st.Membership.RegionOf(p.ID) == region {
+			return p.Chosen
+		}
+	}
+	return 0
+}
+
 func (v *verifyRun) ask(ctx context.Context, r *comparedRegion) error {
 	conn, err := v.peers.Conn(r.name)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, answersWithin)
-	defer cancel()
-	reply, err := verifypb.NewComparisonsClient(conn).Outcomes(ctx, &verifypb.OutcomesRequest{Run: v.name, After: uint32(r.done)})
+	reply, err := verifypb.NewComparisonsClient(link.Patient(conn, answersWithin)).Outcomes(ctx, &verifypb.OutcomesRequest{Run: v.name, After: uint32(r.done)})
 	if err != nil {
 		return err
 	}

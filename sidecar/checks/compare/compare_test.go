@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"quorate/paxosgroup"
 	"quorate/replication/verify"
 	"quorate/sidecar/checks/compare/verifypb"
 	"quorate/sidecar/cluster"
@@ -92,6 +93,7 @@ func TestVerifyWithoutSilentRegions(t *testing.T) {
 		}{{false, 3 * answersWithin}, {true, answersWithin / 2}} {
 			silent, answers := &comparedRegion{name: "r2"}, &comparedRegion{name: "r3"}
 			v := &verifyRun{peers: peers, mainPeers: peers, clusterID: 1, name: "run", leader: &verify.Leader{}, regions: []*comparedRegion{silent, answers}}
+			v.log = func() (empty paxosgroup.Status) { return empty }
 			begun := time.Now()
 			if tc.known {
 				v.leaveOutSilent(t.Context())

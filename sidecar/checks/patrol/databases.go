@@ -16,6 +16,7 @@ import (
 	"quorate/replication/verify"
 	"quorate/sidecar/checks/compare"
 	"quorate/sidecar/checks/compare/verifypb"
+	"quorate/sidecar/host/link"
 )
 
 const (
@@ -172,9 +173,8 @@ func (d *liveDatabases) Look(ctx context.Context, region string, parts ...verify
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookWithin+lookFactor*d.took)
-	defer cancel()
-	reply, err := verifypb.NewPatrolClient(conn).Look(ctx, &verifypb.LookRequest{ClusterId: cfg.ClusterID, Parts: content}, grpc.MaxCallRecvMsgSize(replyMax))
+	client := verifypb.NewPatrolClient(link.Patient(conn, lookWithin+lookFactor*d.took))
+	reply, err := client.Look(ctx, &verifypb.LookRequest{ClusterId: cfg.ClusterID, Parts: content}, grpc.MaxCallRecvMsgSize(replyMax))
 	if status.Code(err) == codes.DeadlineExceeded {
 		d.spend(region, d.took) // not the whole time: a region that was cut off has done nothing
 	}

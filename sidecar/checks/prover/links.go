@@ -21,8 +21,10 @@ type contest struct {
 
 // backlog returns whether this region's commits wait for its links, and in which group.
 func (p *Prover) backlog() (links.Backlog, paxosgroup.Status) {
+	// On a link that loses most packets, heartbeats alone can wait in a socket. They are no progress.
+	awaited := func(follower paxosgroup.PeerStatus) bool { return follower.InFlight > 0 }
 	for _, s := range p.cfg.Shards.AllUnlocked() {
-		if st := s.Group().Status(); st.Role == paxosgroup.Leader {
+		if st := s.Group().Status(); st.Role == paxosgroup.Leader && slices.ContainsFunc(st.Peers, awaited) {
 			return links.BacklogOf(st, s.Peers().Clients().Link), st // all groups share the links
 		}
 	}

@@ -236,9 +236,8 @@ func (a *Archiver) storeImage(ctx context.Context, request *archiverpb.TakeImage
 }
 
 func (t *term) expire(ctx context.Context, keep time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, 6*time.Hour) // it reads an image back
-	defer cancel()
 	archive := t.archiver.archive
+	// This reads an image back, which takes as long as the link needs. The store gives up a request that falls silent.
 	plan, err := archive.PlanExpiry(ctx, keep, backup.UptimeSince(t.archiver.started))
 	if err == nil && plan.Objects() > 0 {
 		if err = archive.Expire(ctx, plan); err == nil {

@@ -125,7 +125,7 @@ func TestStateOfAHistory(t *testing.T) {
 		{"lossy", func(int) sample { return sample{Counters: lossy} }, State{Rate: 250_000, Loss: 0.05}},
 		{"late answers are no loss", func(int) sample { return sample{Counters: lossy, needless: 10} }, State{Rate: 250_000}},
 		{"one break", func(age int) sample { return sample{choked: max(0, 4-10*age)} }, State{}},
-		{"a wrong MTU", func(age int) sample { return sample{choked: age % 2} }, State{DropsLarge: true}},
+		{"a wrong MTU", func(age int) sample { return sample{choked: age % 3 / 2} }, State{DropsLarge: true}},
 		{"entries begin to wait", func(age int) sample { return sample{entriesWait: age < 2, entriesBytes: 1000} }, State{EntriesWait: true}},
 		{"entries wait", func(age int) sample { return sample{entriesWait: age < 3, entriesBytes: 1000} }, State{EntriesWait: true, EntriesRate: 1000}},
 	} {

@@ -59,16 +59,16 @@ type sample struct {
 // Numbers of samples.
 const (
 	rateSamples   = 4
-	chokedSamples = 12
 	fullSamples   = 15
+	chokedSamples = 20
 	lossSamples   = 30
 )
 
 const (
 	// lostMin is the least number of lost segments that makes a share.
 	lostMin = 8
-	// chokedMin is more than the connections that one break can end. The two between replicas are opened again
-	// within 2.5 s, so a wrong MTU reaches this number within chokedSamples.
+	// chokedMin is more than the connections that one break can end. One between replicas is opened again
+	// within 2.5 s, so a wrong MTU stays above this number even if only one connection has had large packets.
 	chokedMin = 5
 )
 
