@@ -2,7 +2,9 @@ package network
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -18,10 +20,18 @@ func TestFollowerBehindANarrowLink(t *testing.T) {
 	s := start(t, "cubic", cluster.Options{})
 	conn, files := s.client("r1"), 0
 	s.Shape(packets.Link{Mbit: 2}, "r3")
-	for range 20 {
-		s.upload(conn, 10, 100)
-		files += 10
+	for range 5 {
+		s.upload(conn, 40, 100)
+		files += 40
 	}
+	verified := make(chan error, 1)
+	go func() { // it waits for r3 as long as entries arrive there
+		said, err := s.Paxosctl("verify")
+		if err != nil {
+			err = fmt.Errorf("%w: %s", err, said)
+		}
+		verified <- err
+	}()
 	time.Sleep(20 * time.Second) // the link needs 90 s
 
 	var has int
@@ -33,7 +43,12 @@ func TestFollowerBehindANarrowLink(t *testing.T) {
 		t.Errorf("r3 lacks commits that are 20 s old, and its lag is %.1f s in SQL and %.1f s in its metric", inSQL, inMetric)
 	}
 	s.awaitHealth("r3", "the log has not arrived")
-	s.awaitHealth("r1", "the link to region r3 is full")
+	s.Eventually(30*time.Second, "a report of the region from which r3 catches up", func(context.Context) error {
+		if said := s.Region("r1").Health + "; " + s.Region("r2").Health; !strings.Contains(said, "the link to region r3 is full") {
+			return fmt.Errorf("%s, after %d and %d bytes", said, s.Network.Carried("r1", "r3"), s.Network.Carried("r2", "r3"))
+		}
+		return nil
+	})
 	if full := s.metric("r1", `quorate_link_full{peer_region="r2"}`); full != 0 {
 		t.Error("the link to r2 counts as full too")
 	}
@@ -50,8 +65,15 @@ func TestFollowerBehindANarrowLink(t *testing.T) {
 		t.Error("it has missed commits that are 20 s old")
 	}
 
+	time.Sleep(10 * time.Second) // verify gives up a region that has not advanced for 30 s
 	s.Shape(packets.Link{})
+	if err := <-verified; err != nil {
+		t.Errorf("verify: %v", err)
+	}
 	s.AwaitEqual()
+	if err := s.open(s.GatewayAt("r3", "gateway_read", "bounded:5s")).QueryRow(t.Context(), "SELECT count(*) FROM files").Scan(&has); err != nil || has != files {
+		t.Errorf("the bounded read afterwards: %d files, %v", has, err)
+	}
 	s.Eventually(time.Minute, "no lag", func(context.Context) error {
 		if lag := s.metric("r3", "quorate_replay_lag_seconds"); lag > 1 {
 			return fmt.Errorf("%.1f s", lag)
@@ -77,6 +99,15 @@ func TestLossIsNamed(t *testing.T) {
 			})
 			if s.metric("r1", `quorate_link_retransmitted_segments_total{peer_region="r2"}`) == 0 {
 				t.Error("the metric has no retransmission")
+			}
+			page, err := http.Get(s.Console() + "api/links")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer page.Body.Close()
+			var links map[string]map[string]struct{ Loss float64 }
+			if err := json.NewDecoder(page.Body).Decode(&links); err != nil || links["r1"]["r2"].Loss == 0 {
+				t.Errorf("the console has no loss: %v, %v", links, err)
 			}
 		})
 	}

@@ -1,7 +1,9 @@
 package network
 
 import (
-	"fmt"
+	"bytes"
+	"context"
+	"errors"
 	"math/rand/v2"
 	"strings"
 	"testing"
@@ -41,6 +43,28 @@ func TestLargeFileOnNarrowLinks(t *testing.T) {
 	}
 }
 
+// The file crosses the link three times: to the leader, back in the log, and back as a result. Each takes 12 s.
+func TestFileThroughAFarGateway(t *testing.T) {
+	onlyWithAll(t)
+	s := start(t, "cubic", cluster.Options{})
+	before, conn, stop := s.ballot(), s.client("r2"), s.writeSmall("r2")
+	s.Shape(packets.Link{Mbit: 3})
+	file, back := make([]byte, 4<<20), []byte(nil)
+	rand.NewChaCha8([32]byte{}).Read(file)
+	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	defer cancel()
+	_, err := conn.Exec(ctx, "INSERT INTO files (body) VALUES ($1)", file)
+	if err == nil {
+		err = conn.QueryRow(ctx, "SELECT body FROM files").Scan(&back)
+	}
+	if err = errors.Join(err, stop()); err != nil || !bytes.Equal(back, file) {
+		t.Errorf("%d bytes of %d came back: %v", len(back), len(file), err)
+	}
+	if after := s.ballot(); after != before {
+		t.Errorf("the ballot went from %s to %s", before, after)
+	}
+}
+
 // Each upload keeps its links busy for 12 to 20 s.
 func TestDrawnLinks(t *testing.T) {
 	onlyWithAll(t)
@@ -63,31 +87,30 @@ func TestDrawnLinks(t *testing.T) {
 
 func TestLeaderWithBadLinksGivesWay(t *testing.T) {
 	onlyWithAll(t)
-	s := start(t, "cubic", cluster.Options{AllowCopies: true})
-	for _, link := range []packets.Link{{Mbit: 2}, {Mbit: 0.1}, {MTU: 1400}} {
-		t.Run(fmt.Sprintf("%v Mbit, MTU %d", link.Mbit, link.MTU), func(t *testing.T) {
-			bad := s.Leader()
-			conn, uploaded := s.client(bad), make(chan error, 1)
-			s.Shape(link, bad)
+	for name, link := range map[string]packets.Link{"narrow": {Mbit: 2}, "trickle": {Mbit: 0.1}, "MTU": {MTU: 1400}} {
+		t.Run(name, func(t *testing.T) {
+			s := start(t, "cubic", cluster.Options{AllowCopies: true})
+			conn, uploaded := s.client("r1"), make(chan error, 1)
+			s.Shape(link, "r1")
 			began := time.Now()
 			go func() { uploaded <- upload(t.Context(), conn, 1, 20_000) }()
-			next := s.Leader(s.Others(bad)...)
+			next := s.Leader("r2", "r3")
 			took := time.Since(began)
 			if t.Logf("%s leads after %v", next, took.Round(100*time.Millisecond)); took > 15*time.Second {
 				t.Error("that is longer than stall_timeout")
 			}
 			s.Exec(next, "INSERT INTO small DEFAULT VALUES")
 			if link.MTU != 0 {
-				s.awaitHealth(next, "the link to region "+bad+" drops large packets")
-				time.Sleep(15 * time.Second) // a proof would be overdue by now
-				if said, _ := s.Paxosctl("doctor"); strings.Contains(said, "its PostgreSQL") { // it fails, because it has findings
-					t.Errorf("doctor blames PostgreSQL: %s", said)
+				s.awaitHealth("r1", "the link to region "+next+" drops large packets")
+				time.Sleep(15 * time.Second)    // a proof would be overdue by now
+				said, _ := s.Paxosctl("doctor") // it fails, because it has findings
+				if strings.Contains(said, "its PostgreSQL") || !strings.Contains(said, "drops large packets") {
+					t.Errorf("doctor does not blame the link alone: %s", said)
 				}
 			}
 			s.Shape(packets.Link{})
 			t.Logf("the upload: %v", <-uploaded)
 			s.AwaitEqual()
-			time.Sleep(30 * time.Second) // for so long a region that was late takes over from nobody
 		})
 	}
 }

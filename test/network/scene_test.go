@@ -81,16 +81,7 @@ func start(t *testing.T, congestion string, o cluster.Options) *scene {
 	for _, r := range d.Regions {
 		s.probes[r.Name] = r.Address("probes")
 	}
-	s.Eventually(time.Minute, "new connections between all regions", func(context.Context) error {
-		for _, from := range s.Names {
-			for _, to := range s.Others(from) {
-				if s.Network.Carried(from, to) < 20_000 { // the handshakes of three
-					return fmt.Errorf("none from %s to %s", from, to)
-				}
-			}
-		}
-		return nil
-	})
+	s.Eventually(time.Minute, "new connections between all regions", func(context.Context) error { return network.Connects(s.Names) })
 	s.lead("r1")
 	s.Exec("r1", "CREATE TABLE small (id bigserial PRIMARY KEY)", "CREATE TABLE files (id bigserial PRIMARY KEY, body bytea)", "INSERT INTO small DEFAULT VALUES")
 	s.AwaitEqual()

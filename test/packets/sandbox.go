@@ -1,6 +1,7 @@
 package packets
 
 import (
+	"fmt"
 	"strings"
 	"time"
 
@@ -18,6 +19,19 @@ func (n *Network) Join(d *sandbox.Description) error {
 			}
 			if err := n.Route(from, to, front, server.Ports[purpose]); err != nil {
 				return err
+			}
+		}
+	}
+	return nil
+}
+
+// Connects returns an error until the sidecars of some regions have made these new connections.
+func (n *Network) Connects(regions []string) error {
+	const handshakesBytes = 20_000 // of three connections
+	for _, from := range regions {
+		for _, to := range regions {
+			if from != to && n.Carried(from, to) < handshakesBytes {
+				return fmt.Errorf("%s is not connected with %s", from, to)
 			}
 		}
 	}
