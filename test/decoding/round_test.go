@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 
 	"quorate/test/cluster"
+	"quorate/test/spelling"
 )
 
 // stepsPerRound makes about ten transactions.
@@ -20,6 +21,7 @@ type round struct {
 	ctx      context.Context
 	cancel   context.CancelFunc
 	rand     *rand.Rand
+	style    spelling.Style
 
 	writers   []*session
 	migration *session // Each of its statements is a transaction.
@@ -40,7 +42,7 @@ type round struct {
 // newRound opens the sessions. Seeds take turns in the two databases.
 func (w *world) newRound(seed uint64) *round {
 	r := &round{
-		world: w, in: w.Cluster, schema: fmt.Sprint("round", seed),
+		world: w, in: w.Cluster, schema: fmt.Sprint("round", seed), style: spelling.Style{Seed: seed},
 		rand: rand.New(rand.NewPCG(seed, 0)), version: 1, changed: map[uint32]int{}, written: map[uint32]int{},
 	}
 	if seed%2 == 0 {
@@ -96,7 +98,8 @@ func oneOf[T any](r *round, choices ...T) T { return choices[r.rand.IntN(len(cho
 // fresh returns a name that the round has not used.
 func (r *round) fresh(prefix string) string {
 	r.names++
-	return fmt.Sprint(prefix, r.names)
+	name := fmt.Sprint(prefix, r.names)
+	return name + r.style.Suffix(name)
 }
 
 // kind is a kind of step. Its function returns false if the step was not possible, or has failed.

@@ -65,6 +65,7 @@ func (s *session) try(sql string) bool {
 	if s.err != nil {
 		return false
 	}
+	sql = s.style.Respell(sql)
 	_, err := s.conn.PgConn().Exec(s.ctx, sql).ReadAll()
 	return s.note(sql, err)
 }

@@ -17,6 +17,7 @@ import (
 	"quorate/deploy/sandbox"
 	"quorate/replication/pgversion"
 	"quorate/test/cluster"
+	"quorate/test/spelling"
 )
 
 const superuser = "postgres"
@@ -194,6 +195,13 @@ func (p *player) play() error {
 	return nil
 }
 
+// foreignNames get letters outside ASCII. They are names that only the try's own sessions use.
+var foreignNames = []string{"t3", "v1", "m1", "shown", "stamp", "mood", "positive", "pair", "token", "scratch"}
+
+func (p *player) respell(sql string) string {
+	return spelling.Style{Seed: p.seed, Names: foreignNames}.Respell(sql)
+}
+
 func (p *player) tell(format string, args ...any) {
 	p.transcript = append(p.transcript, fmt.Sprintf("turn %d: ", p.turn.number)+fmt.Sprintf(format, args...))
 }
@@ -277,10 +285,11 @@ func (p *player) await(ended <-chan struct{}, query string, args ...any) bool {
 func inTransaction(conn *pgx.Conn) bool { return conn.PgConn().TxStatus() != 'I' }
 
 // quietly runs a statement that is no part of the transcript.
-func (s *session) quietly(sql string) { s.PgConn().Exec(s.p.t.Context(), sql).Close() }
+func (s *session) quietly(sql string) { s.PgConn().Exec(s.p.t.Context(), s.p.respell(sql)).Close() }
 
 // run runs a statement, and adds it to the transcript with its result.
 func (s *session) run(sql string) error {
+	sql = s.p.respell(sql)
 	_, err := s.PgConn().Exec(s.p.t.Context(), sql).ReadAll()
 	return s.note(sql, err)
 }
@@ -294,6 +303,7 @@ type running struct {
 }
 
 func (s *session) begin(sql string) *running {
+	sql = s.p.respell(sql)
 	s.p.tell("%s begins: %s", s.name, sql)
 	r := &running{s: s, sql: sql, ended: make(chan struct{})}
 	go func() {

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // allowance is a difference that a promise needs. Its name and what a client sees are the first cells of its row in the manual.
@@ -39,17 +41,17 @@ var allowed = []allowance{
 	}},
 	{"Two changes of one table while there is a publication", "a wait, or `40001`", func(d *difference) bool {
 		return d.layout == shared && d.published && strings.Contains(d.clue, "quorate.send_revised_facts") &&
-			(d.waitsFor(func(s *session) bool { return s.has(schemaChange) }) || d.session.overtaken && d.fails("40001", `concurrent update`))
+			(d.waitsFor(func(s *session) bool { return s.has(schemaChange) }) || d.session.overtaken && d.meetsNewerRow())
 	}},
 	{"A change of a table whose partition is half detached", "`55000`", func(d *difference) bool {
 		return d.layout == shared && d.fails("55000", `is half detached`)
 	}},
 	{"Schema changes under SERIALIZABLE", "`40001`", func(d *difference) bool {
-		fails := (d.session.overtaken || d.session.has(schemaChange)) && d.fails("40001", `read/write dependencies`)
+		fails := (d.session.overtaken || d.session.has(schemaChange)) && hasDependencies(d.quorate.err)
 		return d.isolation == "serializable" && (fails || d.otherCancelled)
 	}},
 	{"A new primary key or a renamed schema, with an old snapshot", "`40001`", func(d *difference) bool {
-		return d.layout == shared && d.isolation != "read committed" && d.fails("40001", `(?s)concurrent (update|delete).*quorate\.(identified|await_writers)\(`)
+		return d.layout == shared && d.isolation != "read committed" && d.meetsNewerRow() && d.fails("40001", `quorate\.(identified|await_writers)\(`)
 	}},
 	{"A table's first trigger or its replica identity, beside a `GRANT`", "no wait", func(d *difference) bool {
 		return d.layout == shared && d.plain.lock == "transactionid ShareLock" && d.quorate.err == nil && d.meetsGrant(setsFlag, d.plain.blockers)
@@ -78,9 +80,7 @@ func (d *difference) meetsGrant(command *regexp.Regexp, blockers []int) bool {
 // cancelsAnother reports whether only PostgreSQL has cancelled the statement for its dependencies, and Quorate has cancelled
 // another session's schema change instead. That shows only at the other session's COMMIT, so it sends that.
 func (d *difference) cancelsAnother() bool {
-	cancelled := func(o outcome) bool {
-		return o.result == "40001" && strings.Contains(o.err.Message, "read/write dependencies")
-	}
+	cancelled := func(o outcome) bool { return hasDependencies(o.err) }
 	if !cancelled(d.plain) || d.quorate.err != nil || d.quorate.waits() {
 		return false
 	}
@@ -105,6 +105,18 @@ var endsChecks = regexp.MustCompile(`^(COMMIT|SET CONSTRAINTS)|` + schemaChange.
 func (d *difference) fails(code, text string) bool {
 	err := d.quorate.err
 	return err != nil && err.Code == code && regexp.MustCompile(text).MatchString(err.Message+"\n"+err.Where)
+}
+
+// hasDependencies reports whether SERIALIZABLE has cancelled a transaction for its read/write dependencies. Several errors
+// have that code and their messages are translated, so the server's source file tells them apart.
+func hasDependencies(err *pgconn.PgError) bool {
+	return err != nil && err.Code == "40001" && err.File == "predicate.c"
+}
+
+// meetsNewerRow reports whether the statement has failed on Quorate at a row that was changed after its snapshot.
+func (d *difference) meetsNewerRow() bool {
+	err := d.quorate.err
+	return err != nil && err.Code == "40001" && slices.Contains([]string{"nodeModifyTable.c", "nodeLockRows.c", "trigger.c"}, err.File)
 }
 
 // waitsFor reports whether the statement waits on Quorate for such a session.

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
+
+	"quorate/test/spelling"
 )
 
 // jobs have one statement in each line, and succeed on PostgreSQL with any choice of the alternatives. In a name, @ stands for
@@ -127,6 +129,7 @@ func (t try) ownWork(r *rand.Rand, worker int) (all []string) {
 		if strings.Contains(job, "SET SCHEMA attic") { // where the indexes and sequences of all workers meet
 			name = unique
 		}
+		name += spelling.Style{Seed: t.seed}.Suffix(name)
 		all = append(all, lines(strings.NewReplacer("@", name, "#", unique).Replace(job))...)
 	}
 	return all

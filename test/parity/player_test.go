@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"quorate/test/spelling"
 )
 
 // turnsMax ends a try whose sessions keep cancelling each other.
@@ -113,8 +115,9 @@ func (p *player) turn(n int) *difference {
 	}
 	s.sent, s.unsent = append(s.sent, s.unsent[0]), s.unsent[1:]
 	p.tally.statements++
-	p.plain.start(n, s.last())
-	p.quorate.start(n, s.last())
+	sql := spelling.Style{Seed: p.seed}.Respell(s.last())
+	p.plain.start(n, sql)
+	p.quorate.start(n, sql)
 	waiting, d := p.compare(n)
 	// ON ALL TABLES locks them in the order in which the catalog is stored, so each server has other locks while it waits.
 	if d == nil && (len(waiting) > 1 || slices.Contains(waiting, n) && strings.Contains(s.last(), " ON ALL TABLES ")) {

@@ -200,7 +200,8 @@ func (s *server) hangs() {
 	s.t.Fatalf("%s: a statement neither ends nor waits for another session (%v):\n%s", s.name, err, activity)
 }
 
-var frames = regexp.MustCompile(`function (quorate\w*\.\w+)\(.*?\) (line \d+)`)
+// frames finds the functions and lines of a context, in any language.
+var frames = regexp.MustCompile(`PL/pgSQL.*?(quorate\w*\.\w+)\(.*?\)\D*(\d+)`)
 
 // clue returns the functions of Quorate in which a statement has failed or waits, and the predicate locks that may have made it fail.
 // It cancels a statement that waits.
@@ -213,9 +214,9 @@ func (s *server) clue(session int, o outcome) (clue string) {
 		return ""
 	}
 	for _, f := range frames.FindAllStringSubmatch(o.err.Where, 3) {
-		clue += "; in " + f[1] + ", " + f[2]
+		clue += "; in " + f[1] + ", line " + f[2]
 	}
-	if strings.Contains(o.err.Message, "read/write dependencies") {
+	if hasDependencies(o.err) {
 		clue += "; predicate locks: " + s.predicateLocks()
 	}
 	return clue

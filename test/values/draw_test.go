@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"quorate/test/spelling"
 )
 
 // table is what the leader's catalog says of one.
@@ -59,6 +61,7 @@ func (c column) kind() kind {
 // generator draws the statements of one try.
 type generator struct {
 	*rand.Rand
+	style  spelling.Style
 	oldest int // major version that must understand them
 	tables []table
 	names  int // counts the objects and columns
@@ -95,7 +98,8 @@ func (g *generator) apply(pattern, text string) string {
 
 func (g *generator) name(prefix string) string {
 	g.names++
-	return fmt.Sprint(prefix, g.names)
+	name := fmt.Sprint(prefix, g.names)
+	return name + g.style.Suffix(name)
 }
 
 func (g *generator) kind() kind {

@@ -15,6 +15,7 @@ CREATE FUNCTION lies.insisting(text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS 
     DECLARE found text; BEGIN SELECT md5(concat(word, $1)) INTO STRICT found FROM lies.secret; RETURN found; END $$;
 CREATE FUNCTION lies.moment(text) RETURNS timestamptz LANGUAGE plpgsql IMMUTABLE AS $$ BEGIN RETURN clock_timestamp(); END $$;
 CREATE FUNCTION lies.upper(text) RETURNS text IMMUTABLE RETURN lies.told($1);
+CREATE FUNCTION lies.Новый_код(text) RETURNS text IMMUTABLE RETURN lies.fickle($1);
 
 CREATE FUNCTION lies.joined(text, text) RETURNS text IMMUTABLE RETURN lies.told($1 || $2);
 CREATE OPERATOR lies.|| (LEFTARG = text, RIGHTARG = text, FUNCTION = lies.joined);
@@ -43,7 +44,7 @@ const lyingCast = `CREATE FUNCTION uuid_of(text) RETURNS uuid IMMUTABLE RETURN l
 // lies turn the text § into one of the same server's choosing.
 var lies = []string{
 	"lies.{told|told|fickle|fickle|looked_up|alike|insisting|upper}(§)",
-	"lies.{told|fickle}(§)",
+	"lies.{told|Новый_код}(§)",
 	"(§ {OPERATOR(lies.¦¦)|+} 'x'::text)",
 	"(§)::text::lies.whim::text",
 }

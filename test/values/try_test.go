@@ -11,6 +11,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/test/spelling"
 )
 
 // steps is the number of steps in a try, after its tables are made and filled.
@@ -32,6 +34,7 @@ const client, neighbour, replica = "", "neighbour", "replica"
 // play plays a seed, and reports its failure.
 func (w *world) play(seed uint64) {
 	y := &try{world: w, generator: generator{Rand: rand.New(rand.NewPCG(seed, 0)), oldest: w.oldest}, schema: fmt.Sprint("seed", seed), sessions: map[string]*pgx.Conn{}}
+	y.style = spelling.Style{Seed: seed, Names: []string{"own", "touch"}}
 	y.owner = one(&y.generator, []string{superuser, ordinaryRole})
 	err := errors.New("the test has ended during the try")
 	defer func() { // This also runs after t.Fatal.
@@ -238,7 +241,8 @@ var figures = regexp.MustCompile(`\d+`)
 // run runs a statement, and adds it to the transcript. A statement may fail, but must not end its session or hang.
 func (y *try) run(session, sql string) (err error) {
 	conn := y.session(session).PgConn()
-	if rows := copyRows(sql); rows != nil {
+	rows := copyRows(sql)
+	if sql = y.style.Respell(sql); rows != nil {
 		_, err = conn.CopyFrom(y.t.Context(), bytes.NewReader(rows), sql)
 	} else {
 		_, err = conn.Exec(y.t.Context(), sql).ReadAll()
