@@ -51,7 +51,7 @@ BEGIN
         RAISE EXCEPTION USING ERRCODE = '25006', MESSAGE = 'replication slots are changed only where main is led',
             HINT = 'Connect again, with options=-cquorate.shard=main if the session belongs to another shard.';
     END IF;
-    RAISE INFO USING ERRCODE = /* sqlnotice.SlotCall */, MESSAGE = (call || jsonb_build_object('ticket', ticket))::text;
+    PERFORM quorate.tell_gateway(/* sqlnotice.SlotCall */, (call || jsonb_build_object('ticket', ticket))::text);
     WHILE answer IS NULL LOOP
         IF clock_timestamp() > deadline THEN
             RAISE EXCEPTION USING ERRCODE = '55000', MESSAGE = 'the sidecar has not answered a call on the replication slots',

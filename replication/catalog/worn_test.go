@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
@@ -51,6 +52,22 @@ func TestWornServer(t *testing.T) {
 		postgrestest.Exec(t, latin, "INSERT INTO t VALUES (1, 'gr\xf6\xdfer')", "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT pg_current_xact_id(); CREATE TABLE u (); DELETE FROM u; COMMIT")
 		if got := query[string](t, client, "SELECT note FROM t"); got != "größer" || latin.PgConn().ParameterStatus("client_encoding") != "LATIN1" {
 			t.Errorf("the row has %q, and the client's encoding is %s", got, latin.PgConn().ParameterStatus("client_encoding"))
+		}
+	})
+	t.Run("a warning does not fail a statement in another encoding", func(t *testing.T) {
+		postgrestest.Exec(t, client, "CREATE FUNCTION price() RETURNS void LANGUAGE plpgsql AS $$ BEGIN PERFORM '€', quorate.tell_client(true, 'second', ''); END $$")
+		var warnings []string
+		cfg := client.Config()
+		cfg.RuntimeParams["client_encoding"] = "LATIN1"
+		cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) { warnings = append(warnings, n.Message) }
+		latin, err := pgx.ConnectConfig(ctx(t), cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer latin.Close(ctx(t))
+		postgrestest.Exec(t, latin, "SELECT quorate.tell_client(true, 'first', '')", "SELECT price()")
+		if !slices.Equal(warnings, []string{"first"}) {
+			t.Errorf("the client has got the warnings %q, want only the one whose context fits its encoding", warnings)
 		}
 	})
 	t.Run("an owner disables all triggers in a block", func(t *testing.T) {

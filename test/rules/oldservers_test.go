@@ -31,6 +31,7 @@ var (
 	rawAge        = regexp.MustCompile(`(?:^|[^\w])age\(\w+\.(?:xmin|writer)\)`)
 	highestOID    = regexp.MustCompile(`(?i)(?:oid|relid) DESC LIMIT|max\(\w+\.oid\)`)
 	translated    = regexp.MustCompile(`PG_(?:EXCEPTION_)?CONTEXT|\(SQLERRM|SQLERRM *(?:!?~|LIKE|=)`)
+	ownNotice     = regexp.MustCompile(`RAISE (?:NOTICE|WARNING)`)
 	speaksEnglish = "SET lc_messages = 'C'"
 )
 
@@ -72,6 +73,7 @@ func TestSQLBreachesAreFound(t *testing.T) {
 		`age(a.xmin) <= 0`:                              1,
 		`quorate.row_age(a.xmin) <= 0`:                  0,
 		`ORDER BY c.oid DESC LIMIT 64`:                  1,
+		"CREATE OR REPLACE FUNCTION f RAISE NOTICE":     1,
 		fmt.Sprintf(reads, ""):                          1,
 		fmt.Sprintf(reads, speaksEnglish):               0,
 	} {
@@ -117,7 +119,11 @@ func sqlBreaches(sql string) (found []string) {
 		if i+1 < len(heads) {
 			body = sql[head[0]:heads[i+1][0]]
 		}
-		if name := sql[head[2]:head[3]]; translated.MatchString(body) && !strings.Contains(body, speaksEnglish) && !slices.Contains(anyLanguage, name) {
+		name := sql[head[2]:head[3]]
+		if ownNotice.MatchString(body) && name != "quorate.tell_client" {
+			add(head[0], name+" sends a notice that may not fit the client's encoding: call quorate.tell_client")
+		}
+		if translated.MatchString(body) && !strings.Contains(body, speaksEnglish) && !slices.Contains(anyLanguage, name) {
 			add(head[0], name+" reads translated text: call quorate.english_context, or give it "+speaksEnglish)
 		}
 	}

@@ -50,6 +50,23 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.tell_gateway(code text, message text) RETURNS void
 LANGUAGE plpgsql SET client_encoding = 'UTF8' AS $$ BEGIN RAISE INFO USING ERRCODE = code, MESSAGE = message; END $$;
 
+-- tell_client sends a notice or a warning of Quorate's own. A plain server would send none, so it must not fail the statement.
+-- The context is in English, which every encoding has. If it quotes a text that the client's encoding lacks, the
+-- message goes to the server's log instead.
+CREATE OR REPLACE FUNCTION quorate.tell_client(is_warning boolean, message text, hint text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $$
+BEGIN
+    IF is_warning THEN
+        RAISE WARNING USING MESSAGE = message, HINT = hint;
+    ELSE
+        RAISE NOTICE USING MESSAGE = message, HINT = hint;
+    END IF;
+EXCEPTION WHEN untranslatable_character THEN
+    IF current_setting('client_min_messages') IN ('notice', 'warning') THEN -- otherwise the client would get this too
+        RAISE LOG USING MESSAGE = message, HINT = hint;
+    END IF;
+END $$;
+
 -- unmute lets warnings through until the end of the transaction, in a session that has turned them off.
 -- Only a warning says that the wait in COMMIT was cancelled. A gateway asks for this with the setting
 -- quorate.unmutes, and keeps the warnings from its client. The result is empty.

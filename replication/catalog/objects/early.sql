@@ -99,8 +99,8 @@ BEGIN
         PERFORM quorate.tell_gateway(/* sqlnotice.EarlyAsked */, 'wait');
     ELSIF current_setting('quorate.early_told', true) IS DISTINCT FROM 'on' THEN -- no permit ever comes here
         PERFORM set_config('quorate.early_told', 'on', false);
-        RAISE WARNING USING MESSAGE = 'quorate.commit = early has no effect in this database: COMMIT waits for a majority',
-            HINT = 'Only the first database of a cluster commits early.';
+        PERFORM quorate.tell_client(true, 'quorate.commit = early has no effect in this database: COMMIT waits for a majority',
+            'Only the first database of a cluster commits early.');
     END IF;
     RETURN '';
 END $$;

@@ -65,8 +65,8 @@ DECLARE
 BEGIN
     FOR relation IN SELECT c.oid FROM pg_class c WHERE c.oid = ANY (tables) AND c.relreplident = 'f' AND c.relpersistence = 'p'
                        AND EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attgenerated = 'v') LOOP
-        RAISE NOTICE 'PostgreSQL refuses UPDATE and DELETE of table % while it has a virtual generated column and no primary key', relation
-            USING HINT = 'Add a primary key, or make the column STORED.';
+        PERFORM quorate.tell_client(false, format('PostgreSQL refuses UPDATE and DELETE of table %s while it has a virtual generated column and no primary key', relation),
+            'Add a primary key, or make the column STORED.');
     END LOOP;
 END $$;
 

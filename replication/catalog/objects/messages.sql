@@ -67,6 +67,6 @@ BEGIN
     IF current_setting('quorate.slot_shard', true) <> '' THEN
         RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = problem, HINT = remedy;
     ELSIF EXISTS (SELECT FROM quorate.slot_state s WHERE s.state->'slots' <> '[]') AND quorate.is_open() THEN
-        RAISE WARNING USING MESSAGE = problem, HINT = remedy;
+        PERFORM quorate.tell_client(true, problem, remedy);
     END IF;
 END $$;
