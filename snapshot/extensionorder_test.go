@@ -1,6 +1,8 @@
 package snapshot
 
 import (
+	"fmt"
+	"math/rand/v2"
 	"testing"
 
 	"quorate/deploy/sandbox/postgres"
@@ -27,5 +29,42 @@ func TestExtensionsAfterOIDsWrapped(t *testing.T) {
 	const schemas = "SELECT string_agg(extname || ' in ' || extnamespace::regnamespace, ', ' ORDER BY extname) FROM pg_extension"
 	if got, want := one[string](t, postgrestest.Connect(t, src, "copy"), schemas), one[string](t, conn, schemas); got != want {
 		t.Errorf("the copy has %s, want %s", got, want)
+	}
+}
+
+// contrib are extensions of PostgreSQL's own that have types.
+var contrib = []string{"citext", "cube", "earthdistance", "hstore", "lo", "ltree", "seg"}
+
+// TestDrawnExtensions creates extensions in a drawn order and in drawn schemas, while the server's OIDs wrap. A table has
+// a column of each of their types. The copy must have all of these in the same schemas.
+func TestDrawnExtensions(t *testing.T) {
+	const (
+		creatable = `SELECT array_agg(DISTINCT name::text) FROM pg_available_extension_versions, (SELECT array_agg(extname) FROM pg_extension) e (present)
+			WHERE name = ANY ($1) AND name <> ALL (present) AND coalesce(requires, '{}') <@ present`
+		table = `SELECT format('CREATE TABLE everything (%s)', string_agg(format('%I %s', typname, t.oid::regtype), ', '))
+			FROM pg_type t JOIN pg_depend d ON (d.classid, d.objid, d.deptype) = (t.tableoid, t.oid, 'e')`
+		places = `SELECT string_agg(place, ', ' ORDER BY place COLLATE "C") FROM (SELECT extname || ' in ' || extnamespace::regnamespace FROM pg_extension
+			UNION ALL SELECT atttypid::regtype::text FROM pg_attribute WHERE attrelid = 'everything'::regclass) p (place)`
+	)
+	for seed := range uint64(6) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			r := rand.New(rand.NewPCG(seed, 0))
+			src := postgrestest.StartWorn(t, postgres.Wear{Seed: t.Name(), OIDs: 1000}, nil)
+			conn := postgrestest.Connect(t, src, "postgres")
+			for range contrib {
+				var names []string
+				if err := conn.QueryRow(t.Context(), creatable, contrib).Scan(&names); err != nil {
+					t.Fatal(err)
+				}
+				postgrestest.Exec(t, conn, fmt.Sprintf("CREATE SCHEMA IF NOT EXISTS s%d; CREATE EXTENSION %s SCHEMA s%[1]d", r.IntN(4), names[r.IntN(len(names))]))
+			}
+			postgrestest.Exec(t, conn, one[string](t, conn, table), "CREATE DATABASE copy TEMPLATE template0")
+			if _, err := Load(t.Context(), loadConfig(t, serve(t, &exporter{connString: src.DSN("postgres")}, 1<<20), src.DSN("copy"))); err != nil {
+				t.Fatal(err)
+			}
+			if got, want := one[string](t, postgrestest.Connect(t, src, "copy"), places), one[string](t, conn, places); got != want {
+				t.Errorf("the copy has %s, want %s", got, want)
+			}
+		})
 	}
 }

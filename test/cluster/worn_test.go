@@ -85,3 +85,24 @@ func TestLeaderWhoseFenceRefuses(t *testing.T) {
 	})
 	c.Exec(c.Leader(c.Others(broken)...), "INSERT INTO orders DEFAULT VALUES")
 }
+
+// TestWriteInLongIdleDatabase: a database gets no write while its server uses 2^31 transaction ids, and then gets one.
+// Logical decoding has only the lower half of that commit's id, and the database's last commit says nothing about the upper.
+func TestWriteInLongIdleDatabase(t *testing.T) {
+	t.Parallel()
+	c := Start(t, Options{Regions: 3, SteadyLeader: true})
+	idle, leader := c.InFurther("archive"), c.Leader()
+	idle.Exec(leader, "CREATE TABLE notes (writer xid8 DEFAULT pg_current_xact_id())", "INSERT INTO notes DEFAULT VALUES")
+	idle.AwaitEqual()
+
+	c.PassHalfAnEpoch()
+	idle.Exec(leader, "INSERT INTO notes DEFAULT VALUES")
+	c.KillNow(leader, sandbox.Both)
+	next := c.Leader(c.Others(leader)...)
+	idle.Exec(next, "INSERT INTO notes DEFAULT VALUES")
+	idle.AwaitEqual(c.Others(leader)...)
+	ids := query[[]int64](idle, next, "SELECT array_agg(writer::text::bigint ORDER BY writer) FROM notes")
+	if len(ids) != 3 || ids[1]-ids[0] <= 1<<31 || ids[2]-ids[1] > 1<<30 {
+		t.Errorf("the rows have the transaction ids %d, want one old id and two that are 2^31 later", ids)
+	}
+}

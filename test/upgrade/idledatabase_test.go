@@ -1,0 +1,58 @@
+package upgrade
+
+import (
+	"context"
+	"errors"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"quorate/sidecar/status/admin"
+	"quorate/test/cluster"
+	"quorate/test/skip"
+)
+
+// d961a1f4 logs a transaction id near 2^64 for a write in a database that was idle for 2^31 transactions. No server can
+// reach that id, so no region can take over. After the upgrade each can.
+func TestUpgradeAfterAnImpossibleTransactionID(t *testing.T) {
+	old := programsOf(t.Context(), t, releasedComputing)
+	if !*allReleases {
+		skip.Because(t, skip.NotAsked, "give -upgrade.release, as make test-release does")
+	}
+	cluster.Binaries(t)
+	ctx, cancel := context.WithTimeout(t.Context(), clusterWithin)
+	defer cancel()
+	r := found(ctx, t, old)
+	leader := r.Leader()
+	r.levels(leader, newestLevel)
+	idle := r.InFurther("archive")
+	idle.Exec(leader, "CREATE TABLE notes (id int PRIMARY KEY)")
+	idle.AwaitEqual()
+	r.PassHalfAnEpoch()
+	idle.Exec(leader, "INSERT INTO notes VALUES (1)")
+	idle.AwaitEqual()
+	r.Eventually(time.Minute, "a follower that cannot reach the logged id", func(ctx context.Context) error {
+		if health := r.Region(r.Others(leader)[0]).Health; !strings.Contains(health, "transaction id") {
+			return errors.New(health)
+		}
+		return nil
+	})
+
+	for _, region := range append(r.Others(leader), leader) {
+		if err := os.WriteFile(r.upgraded(region), nil, 0o644); err != nil {
+			t.Fatal(err)
+		}
+		r.restart(ctx, region)
+		r.awaitState(region, admin.StateFollowing, admin.StateLeading)
+	}
+	idle.Exec(r.Leader(), "INSERT INTO notes VALUES (2)")
+	next := r.Others(r.Leader())[0]
+	r.HandOver(next)
+	idle.Exec(next, "INSERT INTO notes VALUES (3)")
+	idle.AwaitEqual()
+	var rows int
+	if err := idle.Connect(next).QueryRow(ctx, "SELECT count(*) FROM notes").Scan(&rows); err != nil || rows != 3 {
+		t.Errorf("%s has %d rows of 3: %v", next, rows, err)
+	}
+}
