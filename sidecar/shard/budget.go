@@ -17,36 +17,19 @@ import (
 // log's disk. Until it is replaced, the region keeps its logs as a witness does.
 const Outgrown = "it was so far behind that the log which it needed would have filled the disk"
 
-const (
-	// stuckFor is how long the log's disk must have been full, without any progress of a database that
-	// is connected, before that is given up. As long as it goes on, it frees the disk by itself.
-	stuckFor = 20 * time.Second
-	// endedShownFor is how long HEALTH tells of a transaction that was ended.
-	endedShownFor = time.Minute
-)
-
-// reach is how far a database has got with a shard's log.
-type reach struct {
-	durable, resent paxosgroup.Slot
-	fragments       uint32
-}
-
-// stall tells since when a database has got nowhere with a log whose disk is full.
-type stall struct {
-	at    reach
-	since time.Time
-}
+// endedShownFor is how long HEALTH tells of a transaction that was ended.
+const endedShownFor = time.Minute
 
 // keepBudget measures the holds on all logs, and has them yield before the disk is full, until ctx ends.
 func (set *Set) keepBudget(ctx context.Context, member *cluster.Member) error {
 	var told string
-	set.main.space.checkRoom(time.Now())
+	set.main.checkRoom(time.Now())
 	for tick.Wait(ctx, TruncateEvery) == nil {
 		var doomed *pgserver.Writer
 		for _, s := range set.All() {
-			s.space.checkRoom(time.Now())
+			s.checkRoom(time.Now())
 			writer := set.writer.Load()
-			yield, err := s.space.checkBudget(ctx, member, time.Now())
+			yield, err := s.checkBudget(ctx, member, time.Now())
 			if yield.Transaction && writer == set.writer.Load() {
 				doomed = writer
 			}
@@ -72,101 +55,90 @@ func (set *Set) standing(member *cluster.Member) standing {
 }
 
 // checkBudget is one check of one log.
-func (sp *Space) checkBudget(ctx context.Context, member *cluster.Member, now time.Time) (shardlog.Yield, error) {
-	is := sp.shard.set.standing(member)
-	r := sp.measure(is, now)
-	if r.Bytes == 0 || !sp.shard.cfg.Own().HasDatabase() {
-		sp.stall.since, sp.connectedAt = now, now // one burst can fill the disk, and that is not yet to be stuck
+func (s *Shard) checkBudget(ctx context.Context, member *cluster.Member, now time.Time) (shardlog.Yield, error) {
+	is := s.set.standing(member)
+	r := s.measureHolds(is, now)
+	if r.Bytes == 0 || !s.cfg.Own().HasDatabase() {
+		s.space.noteSmall(now)
 		return shardlog.Yield{}, nil
 	}
 	if is == noDatabase {
-		if err := sp.trimOutgrown(ctx, member); err != nil {
+		if err := s.trimOutgrown(ctx, member); err != nil {
 			return shardlog.Yield{}, err
 		}
 	}
-	stuck := sp.stuck(r.Holds, now)
+	stuck := s.space.stuck(s.replayState(r.Holds), now)
 	if r.Bytes <= r.Budget.Brink {
 		return shardlog.Yield{}, nil
 	}
-	can := shardlog.Means{Reseed: is != noDatabase && stuck && sp.replaceable(ctx, r.Budget)}
-	if w, last := sp.shard.set.writer.Load(), sp.shard.set.ended.Load(); w != nil && !sp.shard.cfg.Log.SpareTransactions {
+	can := shardlog.Means{Reseed: is != noDatabase && stuck && s.replaceable(ctx, r.Budget)}
+	if w, last := s.set.writer.Load(), s.set.ended.Load(); w != nil && !s.cfg.Log.SpareTransactions {
 		// The end of a transaction frees the log only after a while. The next oldest must not be blamed meanwhile.
 		// Pieces name their transaction.
-		can.EndTransaction = w.Xid == sp.oldestRun() || w.Open >= LongHold && (last == nil || now.Sub(last.at) >= LongHold)
+		can.EndTransaction = w.Xid == s.oldestRun() || w.Open >= LongHold && (last == nil || now.Sub(last.at) >= LongHold)
 	}
 	yield := r.Budget.Yielding(r.Holds, can)
 	if yield.Database {
 		if err := member.MarkReplace(role.Shortfall, Outgrown); err != nil {
 			return shardlog.Yield{}, fmt.Errorf("give up the database, for which the log fills its disk: %w", err)
 		}
-		sp.shard.log.Error("database given up, because the log that is kept for it is about to fill the disk: it will be re-seeded", "bytes", r.Bytes)
+		s.log.Error("database given up, because the log that is kept for it is about to fill the disk: it will be re-seeded", "bytes", r.Bytes)
 	}
 	if yield.Images {
-		sp.shard.log.Warn("image given up, because the log that is kept for it is about to fill the disk: it is begun again; if that repeats, give the log a larger disk", "bytes", r.Bytes)
-		sp.holds.Yield(sp.disk.CutTo(r.Budget.Brink))
+		s.log.Warn("image given up, because the log that is kept for it is about to fill the disk: it is begun again; if that repeats, give the log a larger disk", "bytes", r.Bytes)
+		s.space.holds.Yield(s.space.disk.CutTo(r.Budget.Brink))
 	}
 	return yield, nil
 }
 
-// stuck reports whether the database will not free the disk by itself soon: it is not connected, its
-// replay has stopped, or it has got nowhere for some time although the disk is full.
-func (sp *Space) stuck(holds shardlog.List, now time.Time) bool {
-	_, low := sp.disk.Room()
-	sp.shard.mu.Lock()
-	defer sp.shard.mu.Unlock()
-	at := reach{sp.shard.role.durable, holds.Of(shardlog.RecentCommits).Limit(), sp.shard.role.portion.done}
-	if !low || at != sp.stall.at || now.Sub(sp.shard.set.begun) < stuckFor {
-		sp.stall = stall{at, now}
+func (s *Shard) replayState(holds shardlog.List) replayState {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return replayState{
+		at:      reach{s.role.durable, holds.Of(shardlog.RecentCommits).Limit(), s.role.portion.done},
+		started: s.set.begun, connected: s.session != nil, stopped: s.set.AnyStopped(),
 	}
-	switch {
-	case sp.shard.set.AnyStopped():
-		return sp.shard.cfg.Replay.Heal
-	case sp.shard.session == nil: // a start, a restart or a repair may be under way
-		return now.Sub(sp.shard.set.begun) >= stuckFor && now.Sub(sp.connectedAt) >= stuckFor
-	}
-	sp.connectedAt = now
-	return now.Sub(sp.stall.since) >= stuckFor
 }
 
 // replaceable reports whether the database may be given up, and whether that would free the disk.
-func (sp *Space) replaceable(ctx context.Context, b shardlog.Budget) bool {
-	for _, x := range sp.shard.set.All() {
+func (s *Shard) replaceable(ctx context.Context, b shardlog.Budget) bool {
+	for _, x := range s.set.All() {
 		st := x.group.Status()
 		if st.Role == paxosgroup.Leader {
 			return false
 		}
 		x.Status(ctx, true) // updates what is known of the other regions
-		if x.space.durableElsewhere(st) < st.Base {
+		if x.durableElsewhere(st) < st.Base {
 			return false // it may be the only copy of what this log has lost
 		}
 	}
-	st := sp.shard.group.Status()
-	sp.shard.mu.Lock()
-	durable := sp.shard.role.durable
-	sp.shard.mu.Unlock()
+	st := s.group.Status()
+	s.mu.Lock()
+	durable := s.role.durable
+	s.mu.Unlock()
 	// The database must not be one of the copies that anything rests on.
-	elsewhere := sp.durableElsewhere(st)
-	return elsewhere >= max(durable, st.Base+1) && sp.disk.Kept(min(elsewhere, st.Chosen)) <= b.Bytes
+	elsewhere := s.durableElsewhere(st)
+	return elsewhere >= max(durable, st.Base+1) && s.space.disk.Kept(min(elsewhere, st.Chosen)) <= b.Bytes
 }
 
 // trimOutgrown truncates the log of a region that has given its database up.
-func (sp *Space) trimOutgrown(ctx context.Context, member *cluster.Member) error {
-	if sp.shard.set.incarnated.Load() { // it is about to end
+func (s *Shard) trimOutgrown(ctx context.Context, member *cluster.Member) error {
+	if s.set.incarnated.Load() { // it is about to end
 		return nil
 	}
-	sp.shard.mu.Update(sp.shard.ForgetDurable)
-	return sp.trimWithoutDatabase(ctx, func(to paxosgroup.Slot) (bool, error) {
+	s.mu.Update(s.ForgetDurable)
+	return s.trimWithoutDatabase(ctx, func(to paxosgroup.Slot) (bool, error) {
 		// A seeding that has ended since keeps its claim until the mark is gone.
-		if sp.shard.set.standing(member) != noDatabase || !sp.holds.BeginTruncation(to, time.Now()) {
+		if s.set.standing(member) != noDatabase || !s.space.holds.BeginTruncation(to, time.Now()) {
 			return false, nil
 		}
 		// From now on only a database that came with an image at or after the base can use this log.
 		return true, member.Mark(func(id *cluster.Identity) {
-			if sp.shard.IsMain() {
+			if s.IsMain() {
 				id.Cut = true
 				return
 			}
-			id.ChangeShard(sp.shard.name, func(r *cluster.ShardRecord) { r.Cut = true })
+			id.ChangeShard(s.name, func(r *cluster.ShardRecord) { r.Cut = true })
 		})
 	})
 }
@@ -186,7 +158,7 @@ func (set *Set) WatchBudget(ctx context.Context, member *cluster.Member) (outgro
 			}
 			// Nobody knows whether the server still has its disk, so other databases must have the entries too.
 			s.Status(ctx, true)
-			if _, err := s.space.truncate(ctx, member, s.space.dispensable(s.group.Status())); err != nil && ctx.Err() == nil {
+			if _, err := s.truncate(ctx, member, s.dispensable(s.group.Status())); err != nil && ctx.Err() == nil {
 				s.log.Warn("cannot truncate the log, retrying", "err", err)
 			}
 		}
@@ -202,7 +174,7 @@ func (set *Set) ClaimForSeeding(member *cluster.Member, yielded func()) (above p
 		st := s.group.Status()
 		from := st.Base
 		if set.standing(member) == noDatabase { // the disk is nearly full, so keep no more than is needed
-			from = max(from, s.space.dispensable(st))
+			from = max(from, s.dispensable(st))
 		}
 		claims = append(claims, s.space.holds.ClaimRest(shardlog.Seeding, from, yielded))
 	}

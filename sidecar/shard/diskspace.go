@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
-	"quorate/sidecar/shard/shardlog"
 	"quorate/sidecar/status/health"
 	"quorate/tick"
 )
@@ -40,7 +39,7 @@ func (tr *Transfers) handOverWhileDiskFull(ctx context.Context) error {
 		if time.Now().Before(next) {
 			continue
 		}
-		why := tr.shard.space.fullDisk()
+		why := tr.shard.fullDisk()
 		if why == "" {
 			continue
 		}
@@ -62,18 +61,6 @@ func (tr *Transfers) handOverWhileDiskFull(ctx context.Context) error {
 	}
 }
 
-// reportedRoom is Disk.Room for HEALTH. A truncation gives the log a few of its own files back. That ends no shortage
-// while another program has the rest of the disk, and leaves the log less than its budget.
-func (sp *Space) reportedRoom() (full, low bool) {
-	if full, low = sp.disk.Room(); !low && sp.room.low.Load() && sp.disk.Exhausted() {
-		size := sp.disk.Bytes()
-		free, disk := sp.disk.Free()
-		low = size+free <= shardlog.BudgetOf(int64(sp.shard.cfg.Log.MaxBytes), size, free, disk).Bytes
-	}
-	sp.room.low.Store(low)
-	return full, low
-}
-
 const serverFull paxosgroup.Reason = "the disk of its PostgreSQL is full"
 
 // anyReady reports whether another region could take over.
@@ -84,11 +71,11 @@ func (tr *Transfers) anyReady(ctx context.Context, st paxosgroup.Status) bool {
 }
 
 // fullDisk says which disk keeps this region from leading well; "" if none does.
-func (sp *Space) fullDisk() paxosgroup.Reason {
-	if _, low := sp.disk.Room(); low {
+func (s *Shard) fullDisk() paxosgroup.Reason {
+	if _, low := s.space.disk.Room(); low {
 		return "the disk of its log is nearly full"
 	}
-	if len(sp.shard.set.health.Current(health.ServerDiskFull, time.Now())) > 0 {
+	if len(s.set.health.Current(health.ServerDiskFull, time.Now())) > 0 {
 		return serverFull
 	}
 	return ""

@@ -33,7 +33,7 @@ func TestServerWithoutRoom(t *testing.T) {
 			{"room for something small", nil, now, serverFull},
 		} {
 			s.set.health.NoteWrite(tc.err, tc.at)
-			if why, says := s.space.fullDisk(), s.set.health.Report("main", now).String(); why != tc.want || (says != "ok") != (tc.want != "") {
+			if why, says := s.fullDisk(), s.set.health.Report("main", now).String(); why != tc.want || (says != "ok") != (tc.want != "") {
 				t.Errorf("%s: gives up leadership because %q; HEALTH: %q", tc.name, why, says)
 			}
 		}
@@ -43,7 +43,7 @@ func TestServerWithoutRoom(t *testing.T) {
 func TestRecycledFilesEndNoShortage(t *testing.T) {
 	cfg := &config.Config{}
 	cfg.Log.MaxBytes = 64
-	s := newMain(cfg)
+	sp := &Space{cfg: cfg}
 	for _, step := range []struct {
 		what                 string
 		size, free           int64
@@ -55,11 +55,11 @@ func TestRecycledFilesEndNoShortage(t *testing.T) {
 		{"the log itself fills the disk", 64, 0, true, true, true},
 		{"the log is truncated", 60, 4, false, true, false},
 	} {
-		s.space.disk = Disk{
+		sp.disk = Disk{
 			Bytes: func() int64 { return step.size }, Free: func() (free, disk int64) { return step.free, 64 },
 			Room: func() (full, low bool) { return false, step.low }, Exhausted: func() bool { return step.exhausted },
 		}
-		if _, low := s.space.reportedRoom(); low != step.want {
+		if _, low := sp.reportedRoom(); low != step.want {
 			t.Errorf("%s: a shortage is reported: %t, want %t", step.what, low, step.want)
 		}
 	}

@@ -1,11 +1,8 @@
 package shard
 
 import (
-	"cmp"
 	"fmt"
-	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"quorate/paxosgroup"
@@ -13,7 +10,6 @@ import (
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/shard/seeding"
 	"quorate/sidecar/shard/shardlog"
-	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/health"
 )
 
@@ -30,41 +26,41 @@ const (
 )
 
 // heldBy lists the holds on the log.
-func (sp *Space) heldBy(st paxosgroup.Status, is standing) shardlog.List {
-	holds := sp.heldByOthers(st.Membership, st.ID)
-	if sp.shard.cfg.Own().HasDatabase() {
-		holds = append(holds, sp.holds.List(time.Now())...)
+func (s *Shard) heldBy(st paxosgroup.Status, is standing) shardlog.List {
+	holds := s.heldByOthers(st.Membership, st.ID)
+	if s.cfg.Own().HasDatabase() {
+		holds = append(holds, s.space.holds.List(time.Now())...)
 	}
 	switch is {
 	case noDatabase:
-		return append(holds, shardlog.Hold{Kind: shardlog.Copies, After: sp.dispensable(st)})
+		return append(holds, shardlog.Hold{Kind: shardlog.Copies, After: s.dispensable(st)})
 	case unknownDatabase:
 		return append(holds, shardlog.Hold{Kind: shardlog.Database, After: st.Base})
 	}
-	sp.shard.mu.Lock()
-	defer sp.shard.mu.Unlock()
-	durable, whole := min(sp.shard.role.durable, sp.shard.view.learned), sp.shard.view.keptAfter(sp.shard.view.learned)
-	if whole < sp.shard.view.learned {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	durable, whole := min(s.role.durable, s.view.learned), s.view.keptAfter(s.view.learned)
+	if whole < s.view.learned {
 		holds = append(holds, shardlog.Hold{Kind: shardlog.Pieces, After: whole})
 	}
-	if durable < whole || whole == sp.shard.view.learned { // otherwise the database has all that it can have
+	if durable < whole || whole == s.view.learned { // otherwise the database has all that it can have
 		holds = append(holds, shardlog.Hold{Kind: shardlog.Database, After: durable})
 	}
 	// Own commits that the server may send again are recognised by their entries in the log.
-	return append(holds, shardlog.Hold{Kind: shardlog.RecentCommits, After: sp.shard.account.Own.Through(sp.shard.role.redelivered)})
+	return append(holds, shardlog.Hold{Kind: shardlog.RecentCommits, After: s.account.Own.Through(s.role.redelivered)})
 }
 
 // heldByOthers lists what other regions and consumers need of this region's log,
 // as far as is known. A region that was never heard of needs all of it. A region with a
 // database may have to continue from what it has on disk, a witness from what it knows
 // to be chosen. A gateway needs nothing: it begins again wherever a log begins.
-func (sp *Space) heldByOthers(m paxosgroup.Membership, self paxosgroup.ReplicaID) (holds shardlog.List) {
+func (s *Shard) heldByOthers(m paxosgroup.Membership, self paxosgroup.ReplicaID) (holds shardlog.List) {
 	for _, member := range m.Members {
-		if member.ID == self || member.Region == sp.shard.cfg.Region || cluster.IsGateway(sp.shard.cfg, member) {
+		if member.ID == self || member.Region == s.cfg.Region || cluster.IsGateway(s.cfg, member) {
 			continue
 		}
 		hold := shardlog.Hold{Kind: shardlog.Region, Name: member.Region}
-		switch r := sp.shard.others.Heard(member.Region); {
+		switch r := s.others.Heard(member.Region); {
 		case r.ReplicaID != member.ID: // only its successor was heard of, or nothing
 		case member.Kind == paxosgroup.Witness:
 			hold.After = r.Chosen
@@ -73,92 +69,36 @@ func (sp *Space) heldByOthers(m paxosgroup.Membership, self paxosgroup.ReplicaID
 		}
 		holds = append(holds, hold)
 	}
-	for _, consumer := range sp.shard.set.consumers {
-		holds = append(holds, consumer(sp.shard.name)...)
+	for _, consumer := range s.set.consumers {
+		holds = append(holds, consumer(s.name)...)
 	}
 	return holds
 }
 
-// Retention is why a log is as large as it is. It is zero while the log is within log.keep_bytes.
-type Retention struct {
-	Bytes  int64
-	Budget shardlog.Budget
-	Holds  shardlog.List // those that keep it from being truncated to log.keep_bytes, the largest first
-}
-
-// retention is what the last check of the budget has found. Its lock is a leaf.
-type retention struct {
-	mu     sync.Mutex
-	latest Retention
-
-	chosenAt slotTimes // only the check uses it; the learner's is there only while an incarnation runs
-}
-
-// Retention returns what the last check has found.
-func (sp *Space) Retention() Retention {
-	sp.retention.mu.Lock()
-	defer sp.retention.mu.Unlock()
-	return sp.retention.latest
-}
-
-// holdsListed is how many holds a status lists: there may be many replication slots.
-const holdsListed = 16
-
-// logHolds returns the largest holds, for a status.
-func (sp *Space) logHolds() (list []admin.LogHold) {
-	holds := sp.Retention().Holds
-	for _, h := range holds[:min(len(holds), holdsListed)] {
-		list = append(list, admin.LogHold{Kind: string(h.Kind), Name: h.Name, After: h.After, Bytes: uint64(h.Bytes), AgeSeconds: uint64(h.Age.Seconds())})
+// measureHolds renews and returns the Retention.
+func (s *Shard) measureHolds(is standing, now time.Time) (r Retention) {
+	chosen, _ := s.group.Chosen()
+	if s.space.noteChosen(chosen, now); s.space.exceedsKept() {
+		st := s.group.Status()
+		r = s.space.weigh(s.heldBy(st, is), st.Base, chosen, now)
 	}
-	return list
-}
-
-// budget returns that of the log, if it has some size.
-func (sp *Space) budget(size int64) shardlog.Budget {
-	free, disk := sp.disk.Free()
-	return shardlog.BudgetOf(int64(sp.shard.cfg.Log.MaxBytes), size, free, disk)
-}
-
-// BudgetBytes returns the size above which the holds of other regions and of consumers yield.
-func (sp *Space) BudgetBytes() int64 { return sp.budget(sp.disk.Bytes()).Bytes }
-
-// measure renews and returns the Retention.
-func (sp *Space) measure(is standing, now time.Time) (r Retention) {
-	chosen, _ := sp.shard.group.Chosen()
-	times := &sp.retention.chosenAt
-	if n := len(times.slots); n == 0 || times.slots[n-1] < chosen {
-		times.add(chosen, now)
-	}
-	if size := sp.disk.Bytes(); size > int64(sp.shard.cfg.Log.KeepBytes) {
-		st := sp.shard.group.Status()
-		r = Retention{Bytes: size, Budget: sp.budget(size)}
-		wanted := sp.disk.CutTo(int64(float64(sp.shard.cfg.Log.KeepBytes) * cutTo))
-		for _, h := range sp.heldBy(st, is) {
-			if h.After = max(h.After, st.Base); h.After >= wanted {
-				continue
+	if w := s.set.writer.Load(); w != nil {
+		for i, h := range r.Holds {
+			// A much younger transaction is not the reason why recent commits are kept.
+			if h.Kind == shardlog.Pieces && w.Xid == s.oldestRun() || h.Kind == shardlog.RecentCommits && w.Open >= h.Age/2 {
+				r.Holds[i].Kind, r.Holds[i].Name = shardlog.Transaction, fmt.Sprintf("session %d of user %s", w.PID, w.User)
 			}
-			h.Bytes, h.Age = sp.disk.Kept(h.After), times.lag(h.After, chosen, now)
-			switch w := sp.shard.set.writer.Load(); {
-			case w == nil:
-			case h.Kind == shardlog.Pieces && w.Xid == sp.oldestRun(),
-				h.Kind == shardlog.RecentCommits && w.Open >= h.Age/2: // a much younger one is not their cause
-				h.Kind, h.Name = shardlog.Transaction, fmt.Sprintf("session %d of user %s", w.PID, w.User)
-			}
-			r.Holds = append(r.Holds, h)
 		}
-		slices.SortStableFunc(r.Holds, func(a, b shardlog.Hold) int { return cmp.Compare(a.After, b.After) })
 	}
-	sp.retention.mu.Lock()
-	defer sp.retention.mu.Unlock()
-	sp.retention.latest = r
+	s.space.publish(r)
 	return r
 }
 
 // oldestRun returns the id of the oldest transaction of this database that is running and has pieces in the log; 0 if there is none.
-func (sp *Space) oldestRun() uint32 {
-	sp.shard.mu.Lock()
-	defer sp.shard.mu.Unlock()
-	if open := sp.shard.view.runs.Open(); len(open) > 0 && sp.shard.Writable() {
+func (s *Shard) oldestRun() uint32 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if open := s.view.runs.Open(); len(open) > 0 && s.Writable() {
 		return uint32(open[0].Xid)
 	}
 	return 0
@@ -171,7 +111,7 @@ func (set *Set) Overgrown() uint32 {
 			s.mu.Lock()
 			after := s.view.runs.Needs(s.view.learned)
 			s.mu.Unlock()
-			if xid := s.space.oldestRun(); xid != 0 && s.space.disk.Kept(after) > r.Budget.Bytes {
+			if xid := s.oldestRun(); xid != 0 && s.space.disk.Kept(after) > r.Budget.Bytes {
 				return xid
 			}
 		}

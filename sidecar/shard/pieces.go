@@ -70,7 +70,7 @@ func (s *Shard) PiecesChosen() uint64 { return s.view.sending.chosen }
 // ProposePiece proposes a piece, after all that was gathered, and returns the number of its entry; 0 if this
 // region may not, or not in the term of the earlier ones. Only capture calls it.
 func (s *Shard) ProposePiece(ctx context.Context, p entry.Payload) (uint64, error) {
-	s.space.shedPieces()
+	s.shedPieces()
 	s.mu.Lock()
 	term := s.role.proposing
 	may := !term.IsZero() && !s.account.Unproposed && s.TermOfPieces(p.Attempt) == term

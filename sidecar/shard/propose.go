@@ -100,7 +100,7 @@ func (s *Shard) Gather(ctx context.Context, term paxosgroup.Ballot, p entry.Payl
 	g.payloads = append(g.payloads, p.Append(make([]byte, 0, p.EncodedBytes())))
 	g.bytes += p.EncodedBytes()
 	if st == nil {
-		return s.space.admitFragment(p)
+		return s.admitFragment(p)
 	}
 	st.term, st.Traced = term, s.set.tracer != nil && s.set.tracer.Sampled(s.commits.traced(s.database.Incarnation(), 0, term, p.Header))
 	g.stamps = append(g.stamps, st)

@@ -10,7 +10,6 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/sidecar/cluster/placement"
-	"quorate/sidecar/host/config"
 )
 
 // Definitions returns those of the secondary shards, dropped ones included.
@@ -31,15 +30,6 @@ func (s *Shard) Dropped() bool {
 }
 
 func (s *Shard) dropped() bool { return !s.IsMain() && len(s.placed.Schemas) == 0 }
-
-// logLimits returns the bounds of the shard's log. That of a dropped shard is kept only while it is needed.
-func (sp *Space) logLimits() config.Log {
-	limits := sp.shard.cfg.Log
-	if sp.shard.Dropped() {
-		limits.KeepBytes = 0
-	}
-	return limits
-}
 
 // CheckRedefinition returns why main's leader cannot give shards these definitions, or the shards
 // could not have their own logs afterwards.

@@ -30,13 +30,13 @@ func TestDefinitionsFollowTheLogAndImages(t *testing.T) {
 	has("after an older image", "billing", "eu")
 	set.learnPlacement(20, &entry.Placement{Shard: "eu", Number: 2, Step: entry.Changed, Schemas: []string{"old"}})
 	has("after an older entry", "billing", "eu")
-	if s.placed.Record != image.Record || s.space.logLimits().KeepBytes != 100 {
-		t.Errorf("%+v, with limits %+v", s.placed.Record, s.space.logLimits())
+	if s.placed.Record != image.Record || s.space.limitsAt(0, s.Dropped()).KeepBytes != 100 {
+		t.Errorf("%+v, with limits %+v", s.placed.Record, s.space.limitsAt(0, s.Dropped()))
 	}
 
 	set.learnPlacement(40, &entry.Placement{Shard: "eu", Number: 2, Step: entry.Dropped})
 	has("after the drop")
-	if s.space.logLimits().KeepBytes != 0 || len(set.Directory().SequencesOf(s).Only) == 0 {
-		t.Errorf("the dropped shard has limits %+v, and sequences %+v", s.space.logLimits(), set.Directory().SequencesOf(s))
+	if s.space.limitsAt(0, s.Dropped()).KeepBytes != 0 || len(set.Directory().SequencesOf(s).Only) == 0 {
+		t.Errorf("the dropped shard has limits %+v, and sequences %+v", s.space.limitsAt(0, s.Dropped()), set.Directory().SequencesOf(s))
 	}
 }

@@ -2,7 +2,6 @@ package shard
 
 import (
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"quorate/paxosgroup"
@@ -18,8 +17,6 @@ import (
 // has room for. It compares sizes and not free space, so that answers which are a second old are good enough.
 
 const (
-	// roomKnownFor is how long the room of a log that does not grow counts as known.
-	roomKnownFor = 30 * time.Second
 	// countsWhileSilent is how long the room of a region counts after it has missed an answer.
 	countsWhileSilent = 5 * time.Second
 	// A transaction is blamed for a lack of room if its own bytes are more than one of so many parts of the room.
@@ -27,15 +24,8 @@ const (
 	blamedParts = 2
 )
 
-// room is what a shard knows of the room in its logs.
-type room struct {
-	own atomic.Int64 // for the other regions
-	low atomic.Bool  // as last reported
-
-	// Only the check of the budget uses these.
-	measuredAt time.Time
-	measuredIn paxosgroup.Slot
-
+// admission is what a leader remembers of the transactions that may be too large for the logs.
+type admission struct {
 	oversized  *OversizedError // the last transaction that was blamed; mu guards it
 	fragmented fragmented      // only capture uses it
 }
@@ -66,34 +56,27 @@ func (e *OversizedError) Predicate() string {
 // Oversized has the last running transaction that is to be ended.
 func (set *Set) Oversized() <-chan *OversizedError { return set.oversized }
 
-func (sp *Space) ownRoom() int64 {
-	free, disk := sp.disk.Free()
-	return shardlog.RoomOf(int64(sp.shard.cfg.Log.SegmentBytes), int64(sp.shard.cfg.Consensus.WindowBytesMax), int64(sp.shard.cfg.Log.MaxBytes), sp.disk.Bytes(), free, disk)
-}
-
 // checkRoom renews what the other regions are told. Other commits make the log of an idle transaction grow, so it
 // also looks at the pieces.
-func (sp *Space) checkRoom(now time.Time) {
-	if chosen, _ := sp.shard.group.Chosen(); chosen != sp.room.measuredIn || now.Sub(sp.room.measuredAt) >= roomKnownFor {
-		sp.room.measuredAt, sp.room.measuredIn = now, chosen
-		sp.room.own.Store(sp.ownRoom())
-		sp.shedPieces()
+func (s *Shard) checkRoom(now time.Time) {
+	if chosen, _ := s.group.Chosen(); s.space.renewRoom(chosen, now) {
+		s.shedPieces()
 	}
 }
 
 // quorumRoom returns the room that enough of the voters have which answer, both to choose an entry and to elect a leader.
 // If they are too few, the last answers of the others count too: a region may store entries although it answers late.
-func (sp *Space) quorumRoom() int64 {
-	members := sp.shard.group.Status().Membership
-	rooms := []int64{sp.ownRoom()}
+func (s *Shard) quorumRoom() int64 {
+	members := s.group.Status().Membership
+	rooms := []int64{s.space.ownRoom()}
 	var silent []int64
-	for _, r := range sp.shard.others.Latest(admin.RegionStatus{}, members).Regions {
+	for _, r := range s.others.Latest(admin.RegionStatus{}, members).Regions {
 		switch {
 		case r.Kind != config.KindVoter && r.Kind != config.KindWitness:
 		case r.Reachable || time.Since(r.SilentSince) < countsWhileSilent:
 			rooms = append(rooms, r.LogRoom)
 		default:
-			silent = append(silent, sp.shard.others.Heard(r.Name).LogRoom)
+			silent = append(silent, s.others.Heard(r.Name).LogRoom)
 		}
 	}
 	quorum := max(members.Quorums())
@@ -104,41 +87,40 @@ func (sp *Space) quorumRoom() int64 {
 }
 
 // lacksRoom reports whether the entries after a slot, and some further bytes, exceed the room of a quorum.
-func (sp *Space) lacksRoom(after paxosgroup.Slot, further int) (room int64, lacks bool) {
-	// The first file and the last one may hold next to nothing of them.
-	needed := sp.disk.Kept(after) - 2*int64(sp.shard.cfg.Log.SegmentBytes) + int64(further)
+func (s *Shard) lacksRoom(after paxosgroup.Slot, further int) (room int64, lacks bool) {
+	needed := s.space.bytesAfter(after) + int64(further)
 	if needed <= 0 {
 		return 0, false
 	}
-	room = sp.quorumRoom()
+	room = s.quorumRoom()
 	return room, needed > room
 }
 
 // shedPieces disowns the pieces of all running transactions if the log that they keep lacks room. GiveUpOrphans
 // then frees the logs, and such a transaction is sent at its commit. The largest is ended if it is to blame.
-func (sp *Space) shedPieces() {
-	sp.shard.mu.Lock()
+func (s *Shard) shedPieces() {
+	s.mu.Lock()
 	// A truncation does not divide a transaction that has committed after the first of these pieces either.
-	sends, after := len(sp.shard.view.sending.attempts) > 0, sp.shard.view.keptAfter(sp.shard.view.keptAfter(sp.shard.view.learned))
-	sp.shard.mu.Unlock()
+	sends, after := len(s.view.sending.attempts) > 0, s.view.keptAfter(s.view.keptAfter(s.view.learned))
+	s.mu.Unlock()
 	if !sends {
 		return
 	}
-	room, lacks := sp.lacksRoom(after, 0)
+	room, lacks := s.lacksRoom(after, 0)
 	if !lacks {
 		return
 	}
-	sp.shard.mu.Lock()
-	defer sp.shard.mu.Unlock()
-	largest := sp.shard.view.sending.disown()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	largest := s.view.sending.disown()
 	if largest == nil {
 		return
 	}
-	sp.shard.log.Warn("running transactions keep more of the log than a quorum has room for: their pieces are given up", "room", room, "largest", largest.xid, "bytes", largest.bytes)
-	if largest.bytes > room/blamedParts && !sp.shard.cfg.Log.SpareTransactions {
-		sp.room.oversized = &OversizedError{Xid: largest.xid, Room: room}
+	s.log.Warn("running transactions keep more of the log than a quorum has room for: their pieces are given up", "room", room, "largest", largest.xid, "bytes", largest.bytes)
+	if largest.bytes > room/blamedParts && !s.cfg.Log.SpareTransactions {
+		s.admission.oversized = &OversizedError{Xid: largest.xid, Room: room}
 		select {
-		case sp.shard.set.oversized <- sp.room.oversized:
+		case s.set.oversized <- s.admission.oversized:
 		default: // its commit is refused all the same
 		}
 	}
@@ -146,18 +128,18 @@ func (sp *Space) shedPieces() {
 
 // admitFragment counts a payload that was gathered, and returns an *OversizedError if it is a fragment that no
 // further one may follow. The transaction has committed, so that error takes this database out of service.
-func (sp *Space) admitFragment(p entry.Payload) error {
+func (s *Shard) admitFragment(p entry.Payload) error {
 	if p.Type != entry.TypeFragment || len(p.Body) == 0 {
 		return nil
 	}
-	f := &sp.room.fragmented
+	f := &s.admission.fragmented
 	if p.Fragment == 1 {
-		chosen, _ := sp.shard.group.Chosen()
+		chosen, _ := s.group.Chosen()
 		*f = fragmented{attempt: p.Attempt, after: chosen}
-		sp.shard.mu.Lock()
-		blamed := sp.room.oversized
-		sp.shard.mu.Unlock()
-		if blamed != nil && blamed.Xid == p.Header.Xid && !sp.shard.Alone() {
+		s.mu.Lock()
+		blamed := s.admission.oversized
+		s.mu.Unlock()
+		if blamed != nil && blamed.Xid == p.Header.Xid && !s.Alone() {
 			return blamed
 		}
 	}
@@ -165,8 +147,8 @@ func (sp *Space) admitFragment(p entry.Payload) error {
 		return nil // the little that follows its pieces
 	}
 	f.bytes += int64(len(p.Body))
-	room, lacks := sp.lacksRoom(f.after, sp.shard.gathered.bytes)
-	if !lacks || f.bytes <= room/blamedParts || sp.shard.Alone() { // the only database may as well use the rest of the disks
+	room, lacks := s.lacksRoom(f.after, s.gathered.bytes)
+	if !lacks || f.bytes <= room/blamedParts || s.Alone() { // the only database may as well use the rest of the disks
 		return nil
 	}
 	return &OversizedError{Xid: p.Header.Xid, Room: room}

@@ -2,6 +2,7 @@ package shard
 
 import (
 	"log/slog"
+	"sync"
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/runner"
@@ -41,10 +42,12 @@ type Shard struct {
 	role        roleState
 	account     ledger.Account
 
-	gathered gathered          // what capture has received and has yet to propose
-	session  *Session          // with PostgreSQL, if connected
-	ledIn    paxosgroup.Ballot // in which this region last took writes; only RunRoles uses it
-	applying chan struct{}     // holds a token while a batch is applied, or while replay must pause between two
+	truncating sync.Mutex // held during a truncation of the log; take it before mu
+	admission  admission
+	gathered   gathered          // what capture has received and has yet to propose
+	session    *Session          // with PostgreSQL, if connected
+	ledIn      paxosgroup.Ballot // in which this region last took writes; only RunRoles uses it
+	applying   chan struct{}     // holds a token while a batch is applied, or while replay must pause between two
 }
 
 func newShard(set *Set, name string, group paxosgroup.GroupID) *Shard {
@@ -57,7 +60,7 @@ func newShard(set *Set, name string, group paxosgroup.GroupID) *Shard {
 		name: name, groupID: group, others: others,
 		role: roleState{state: admin.StateStarting}, applying: make(chan struct{}, 1),
 	}
-	s.space.shard, s.transfers.shard, s.stops.shard = s, s, s
+	s.space.cfg, s.transfers.shard, s.stops.shard = set.cfg, s, s
 	s.commits = Commits{shard: s, relations: entry.NewRelationCache(), recent: recent.New(remembered)}
 	s.account = ledger.NewAccount(group, 0)
 	return s

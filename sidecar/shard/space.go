@@ -1,25 +1,52 @@
 package shard
 
 import (
+	"cmp"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"quorate/paxosgroup"
+	"quorate/sidecar/host/config"
 	"quorate/sidecar/shard/shardlog"
+	"quorate/sidecar/status/admin"
 )
 
-// Space keeps one shard's log within its disk. It has the holds on the log, the log's budget, and the room that a
-// transaction may use, and it truncates the log.
+const (
+	// roomKnownFor is how long the room of a log that does not grow counts as known.
+	roomKnownFor = 30 * time.Second
+	// stuckFor is how long the log's disk must have been full, without any progress of a database that
+	// is connected, before that is given up. As long as it goes on, it frees the disk by itself.
+	stuckFor = 20 * time.Second
+)
+
+// Space keeps account of the disk space of one shard's log.
+//
+// The log grows like pg_wal behind an abandoned replication slot: a region that is down, a backup or a slow database still needs
+// old entries. Each such need is a hold. Space says how large the log may get, which holds keep it larger, how much room is left
+// for a transaction, and whether it is worth waiting for the database. It only measures; the shard truncates, and ends holds.
+//
+// One goroutine checks the log every TruncateEvery. It calls renewRoom, noteChosen, weigh and publish, and then noteSmall or stuck.
+// Any goroutine may call the other methods.
 type Space struct {
-	shard *Shard
-	disk  Disk
+	cfg  *config.Config
+	disk Disk
 
 	holds       shardlog.Holds
 	retention   retention
 	room        room
-	truncating  sync.Mutex // held during a truncation; take it before mu
-	stall       stall      // see stuck
-	connectedAt time.Time  // the same
+	stall       stall
+	connectedAt time.Time // when a check last found PostgreSQL connected
+}
+
+// room is the last measurement of the space that is left for a transaction.
+type room struct {
+	own atomic.Int64 // for the other regions
+	low atomic.Bool  // as last reported
+
+	measuredAt time.Time
+	measuredIn paxosgroup.Slot
 }
 
 // Disk returns the disk space of the shard's log.
@@ -37,4 +64,166 @@ type Disk struct {
 	Room  func() (full, low bool)
 
 	Exhausted func() bool // see slotlog.Room
+}
+
+// budget returns how large a log of this size may get on its disk.
+func (sp *Space) budget(size int64) shardlog.Budget {
+	free, disk := sp.disk.Free()
+	return shardlog.BudgetOf(int64(sp.cfg.Log.MaxBytes), size, free, disk)
+}
+
+// BudgetBytes returns the size above which the holds of other regions and of consumers yield.
+func (sp *Space) BudgetBytes() int64 { return sp.budget(sp.disk.Bytes()).Bytes }
+
+// limitsAt returns the sizes above which a log of some size is truncated. That of a dropped shard is kept only while it is needed.
+func (sp *Space) limitsAt(size int64, dropped bool) config.Log {
+	limits := sp.cfg.Log
+	if dropped {
+		limits.KeepBytes = 0
+	}
+	if size > int64(limits.KeepBytes) {
+		limits.MaxBytes = max(limits.KeepBytes, config.ByteSize(sp.budget(size).Bytes))
+	}
+	return limits
+}
+
+// reportedRoom is Disk.Room for HEALTH. A truncation gives the log a few of its own files back. That ends no shortage
+// while another program has the rest of the disk, and leaves the log less than its budget.
+func (sp *Space) reportedRoom() (full, low bool) {
+	if full, low = sp.disk.Room(); !low && sp.room.low.Load() && sp.disk.Exhausted() {
+		size := sp.disk.Bytes()
+		free, disk := sp.disk.Free()
+		low = size+free <= shardlog.BudgetOf(int64(sp.cfg.Log.MaxBytes), size, free, disk).Bytes
+	}
+	sp.room.low.Store(low)
+	return full, low
+}
+
+// ownRoom returns how many bytes of an unfinished transaction this region's log can take.
+func (sp *Space) ownRoom() int64 {
+	free, disk := sp.disk.Free()
+	return shardlog.RoomOf(int64(sp.cfg.Log.SegmentBytes), int64(sp.cfg.Consensus.WindowBytesMax), int64(sp.cfg.Log.MaxBytes), sp.disk.Bytes(), free, disk)
+}
+
+// renewRoom measures the room again if the log has grown, or the last figure is old. It reports whether it has.
+func (sp *Space) renewRoom(chosen paxosgroup.Slot, now time.Time) bool {
+	if chosen == sp.room.measuredIn && now.Sub(sp.room.measuredAt) < roomKnownFor {
+		return false
+	}
+	sp.room.measuredAt, sp.room.measuredIn = now, chosen
+	sp.room.own.Store(sp.ownRoom())
+	return true
+}
+
+// bytesAfter returns the least that the entries after a slot take. Their first file and their last may hold next to nothing of them.
+func (sp *Space) bytesAfter(slot paxosgroup.Slot) int64 {
+	return sp.disk.Kept(slot) - 2*int64(sp.cfg.Log.SegmentBytes)
+}
+
+// Retention is why a log is as large as it is. It is zero while the log is within log.keep_bytes.
+type Retention struct {
+	Bytes  int64
+	Budget shardlog.Budget
+	Holds  shardlog.List // those that keep it from being truncated to log.keep_bytes, the largest first
+}
+
+// retention is what the last check of the budget has found. Its lock is a leaf.
+type retention struct {
+	mu     sync.Mutex
+	latest Retention
+
+	chosenAt slotTimes // only the check uses it; the learner's is there only while an incarnation runs
+}
+
+// Retention returns what the last check has found.
+func (sp *Space) Retention() Retention {
+	sp.retention.mu.Lock()
+	defer sp.retention.mu.Unlock()
+	return sp.retention.latest
+}
+
+// holdsListed is how many holds a status lists: there may be many replication slots.
+const holdsListed = 16
+
+// logHolds returns the largest holds, for a status.
+func (sp *Space) logHolds() (list []admin.LogHold) {
+	holds := sp.Retention().Holds
+	for _, h := range holds[:min(len(holds), holdsListed)] {
+		list = append(list, admin.LogHold{Kind: string(h.Kind), Name: h.Name, After: h.After, Bytes: uint64(h.Bytes), AgeSeconds: uint64(h.Age.Seconds())})
+	}
+	return list
+}
+
+// noteChosen records how far the log reaches now. The age of a hold is taken from these records.
+func (sp *Space) noteChosen(chosen paxosgroup.Slot, now time.Time) {
+	times := &sp.retention.chosenAt
+	if n := len(times.slots); n == 0 || times.slots[n-1] < chosen {
+		times.add(chosen, now)
+	}
+}
+
+// exceedsKept reports whether the log is larger than log.keep_bytes. Until then no hold matters.
+func (sp *Space) exceedsKept() bool { return sp.disk.Bytes() > int64(sp.cfg.Log.KeepBytes) }
+
+// weigh returns the holds that are in the way of the next truncation, with their sizes and ages. The log has the slots after
+// base, up to chosen.
+func (sp *Space) weigh(holds shardlog.List, base, chosen paxosgroup.Slot, now time.Time) Retention {
+	size := sp.disk.Bytes()
+	r := Retention{Bytes: size, Budget: sp.budget(size)}
+	wanted := sp.disk.CutTo(int64(float64(sp.cfg.Log.KeepBytes) * cutTo))
+	for _, h := range holds {
+		if h.After = max(h.After, base); h.After < wanted {
+			h.Bytes, h.Age = sp.disk.Kept(h.After), sp.retention.chosenAt.lag(h.After, chosen, now)
+			r.Holds = append(r.Holds, h)
+		}
+	}
+	slices.SortStableFunc(r.Holds, func(a, b shardlog.Hold) int { return cmp.Compare(a.After, b.After) })
+	return r
+}
+
+// publish sets what Retention returns.
+func (sp *Space) publish(r Retention) {
+	sp.retention.mu.Lock()
+	defer sp.retention.mu.Unlock()
+	sp.retention.latest = r
+}
+
+// reach is how far a database has got with a shard's log.
+type reach struct {
+	durable, resent paxosgroup.Slot
+	fragments       uint32
+}
+
+// stall tells since when a database has got nowhere with a log whose disk is full.
+type stall struct {
+	at    reach
+	since time.Time
+}
+
+// replayState is what decides whether the region's database will apply more of the log soon.
+type replayState struct {
+	at        reach
+	started   time.Time // when the sidecar started
+	connected bool      // to PostgreSQL
+	stopped   bool      // PostgreSQL refuses an entry
+}
+
+// noteSmall records that the log was small just now. One burst can fill the disk, and the database is not yet stuck then.
+func (sp *Space) noteSmall(now time.Time) { sp.stall.since, sp.connectedAt = now, now }
+
+// stuck reports whether the database will not free the disk by itself soon: it is not connected, its
+// replay has stopped, or it has got nowhere for some time although the disk is full.
+func (sp *Space) stuck(db replayState, now time.Time) bool {
+	young := now.Sub(db.started) < stuckFor
+	if _, low := sp.disk.Room(); !low || db.at != sp.stall.at || young {
+		sp.stall = stall{db.at, now}
+	}
+	switch {
+	case db.stopped:
+		return sp.cfg.Replay.Heal
+	case !db.connected: // a start, a restart or a repair may be under way
+		return !young && now.Sub(sp.connectedAt) >= stuckFor
+	}
+	sp.connectedAt = now
+	return now.Sub(sp.stall.since) >= stuckFor
 }

@@ -60,15 +60,6 @@ func needsOf(holds shardlog.List) needs {
 	}
 }
 
-// limitsAt returns the limits of a log of some size, on its disk.
-func (sp *Space) limitsAt(size int64) config.Log {
-	limits := sp.logLimits()
-	if size > int64(limits.KeepBytes) {
-		limits.MaxBytes = max(limits.KeepBytes, config.ByteSize(sp.budget(size).Bytes))
-	}
-	return limits
-}
-
 // countedMax is how many shards' databases one check looks at. When a region is lost, all
 // shards that it led move at once, and no log has to be truncated that soon.
 const countedMax = 16
@@ -149,73 +140,73 @@ func (se *Session) TruncateLog(ctx context.Context, redelivered entry.LSN) (bloc
 	se.mu.Lock()
 	se.role.redelivered = redelivered
 	se.mu.Unlock()
-	return se.shard.space.truncate(ctx, se.member, math.MaxUint64)
+	return se.shard.truncate(ctx, se.member, math.MaxUint64)
 }
 
 // truncate is TruncateLog that stops at a slot. It needs no session, but an incarnation that runs.
-func (sp *Space) truncate(ctx context.Context, member *cluster.Member, atMost paxosgroup.Slot) (blocked bool, err error) {
-	sp.truncating.Lock()
-	defer sp.truncating.Unlock()
-	size := sp.disk.Bytes()
-	limits := sp.limitsAt(size)
+func (s *Shard) truncate(ctx context.Context, member *cluster.Member, atMost paxosgroup.Slot) (blocked bool, err error) {
+	s.truncating.Lock()
+	defer s.truncating.Unlock()
+	size := s.space.disk.Bytes()
+	limits := s.space.limitsAt(size, s.Dropped())
 	if size <= int64(limits.KeepBytes) {
 		return false, nil
 	}
-	st := sp.shard.group.Status()
-	holds := sp.heldBy(st, knownDatabase)
+	st := s.group.Status()
+	holds := s.heldBy(st, knownDatabase)
 	n := needsOf(holds)
 	resent := holds.Of(shardlog.RecentCommits).Limit()
-	blocked = max(resent, st.Base) < sp.disk.CutTo(int64(float64(limits.KeepBytes)*cutTo))
-	to := cutAt(st.Base, size, sp.disk.CutTo, limits, n)
+	blocked = max(resent, st.Base) < s.space.disk.CutTo(int64(float64(limits.KeepBytes)*cutTo))
+	to := cutAt(st.Base, size, s.space.disk.CutTo, limits, n)
 	if size > int64(limits.MaxBytes) {
-		to = sp.pastLargeTransaction(to, sp.budget(size), n)
+		to = s.pastLargeTransaction(to, s.space.budget(size), n)
 	}
 	to = min(to, atMost)
-	sp.shard.mu.Lock()
-	redelivered := sp.shard.role.redelivered
-	if to = sp.shard.view.keptAfter(to); to <= st.Base || sp.shard.incarnation != sp.shard.database.Incarnation() {
-		sp.shard.mu.Unlock()
+	s.mu.Lock()
+	redelivered := s.role.redelivered
+	if to = s.view.keptAfter(to); to <= st.Base || s.incarnation != s.database.Incarnation() {
+		s.mu.Unlock()
 		return blocked, nil
 	}
-	if sp.shard.set.saved < sp.shard.set.placings || !sp.holds.BeginTruncation(to, time.Now()) {
-		sp.shard.mu.Unlock()
+	if s.set.saved < s.set.placings || !s.space.holds.BeginTruncation(to, time.Now()) {
+		s.mu.Unlock()
 		return blocked, nil // needed by an image that was begun in the meantime, or not noted elsewhere yet
 	}
-	f := cluster.Checkpoint{Incarnation: sp.shard.database.Incarnation(), Slot: to, LastForeign: sp.shard.view.ground.LastForeign, EffectiveLSN: sp.shard.view.ground.EffectiveLSN, Redelivered: max(redelivered, sp.shard.view.ground.Redelivered)}
-	for _, t := range sp.shard.view.foreign {
+	f := cluster.Checkpoint{Incarnation: s.database.Incarnation(), Slot: to, LastForeign: s.view.ground.LastForeign, EffectiveLSN: s.view.ground.EffectiveLSN, Redelivered: max(redelivered, s.view.ground.Redelivered)}
+	for _, t := range s.view.foreign {
 		if t.slot <= to {
 			f.LastForeign = t.term
 		}
 	}
-	if lsn, ok := sp.shard.account.Own.LastAt(to); ok {
+	if lsn, ok := s.account.Own.LastAt(to); ok {
 		f.EffectiveLSN = lsn
 	}
-	sp.shard.mu.Unlock()
+	s.mu.Unlock()
 	err = member.Mark(func(id *cluster.Identity) {
-		if sp.shard.IsMain() {
+		if s.IsMain() {
 			id.Cut, id.Checkpoints = true, cluster.AfterCut(id.Checkpoints, st.Base, f)
 			return
 		}
-		id.ChangeShard(sp.shard.name, func(r *cluster.ShardRecord) {
+		id.ChangeShard(s.name, func(r *cluster.ShardRecord) {
 			r.Cut, r.Checkpoints = true, cluster.AfterCut(r.Checkpoints, st.Base, f)
 		})
 	})
 	if err != nil {
 		return blocked, err
 	}
-	if err := sp.shard.group.Truncate(ctx, to); err != nil {
+	if err := s.group.Truncate(ctx, to); err != nil {
 		return blocked, fmt.Errorf("truncate the log up to slot %d: %w", to, err)
 	}
-	sp.shard.mu.Lock()
-	sp.shard.view.ground = f
-	sp.shard.view.foreign = slices.DeleteFunc(sp.shard.view.foreign, func(t foreignTerm) bool { return t.slot <= to })
-	sp.shard.view.large.Forget(to)
-	sp.shard.view.runs.Forget(to)
-	sp.shard.mu.Unlock()
+	s.mu.Lock()
+	s.view.ground = f
+	s.view.foreign = slices.DeleteFunc(s.view.foreign, func(t foreignTerm) bool { return t.slot <= to })
+	s.view.large.Forget(to)
+	s.view.runs.Forget(to)
+	s.mu.Unlock()
 	if to > n.others {
-		sp.shard.log.Warn("log truncated beyond what regions that are behind or down need: they will be re-seeded", "slot", to, "needed_after", n.others, "bytes", size)
+		s.log.Warn("log truncated beyond what regions that are behind or down need: they will be re-seeded", "slot", to, "needed_after", n.others, "bytes", size)
 	} else {
-		sp.shard.log.Debug("log truncated", "slot", to, "bytes", size)
+		s.log.Debug("log truncated", "slot", to, "bytes", size)
 	}
 	return blocked, nil
 }
@@ -223,69 +214,69 @@ func (sp *Space) truncate(ctx context.Context, member *cluster.Member, atMost pa
 // pastLargeTransaction returns where to truncate a log that is above its budget. No log is cut within a transaction,
 // and a large one may exceed the budget by itself. Then it goes as a whole when no region needs it, or before the
 // disk is full.
-func (sp *Space) pastLargeTransaction(to paxosgroup.Slot, b shardlog.Budget, n needs) paxosgroup.Slot {
-	sp.shard.mu.Lock()
-	whole := sp.shard.view.keptAfter(to)
-	sp.shard.mu.Unlock()
-	kept, limit := sp.disk.Kept(whole), n.own
+func (s *Shard) pastLargeTransaction(to paxosgroup.Slot, b shardlog.Budget, n needs) paxosgroup.Slot {
+	s.mu.Lock()
+	whole := s.view.keptAfter(to)
+	s.mu.Unlock()
+	kept, limit := s.space.disk.Kept(whole), n.own
 	if kept <= b.Brink {
 		limit = min(limit, n.others)
 	}
 	if whole == to || kept <= b.Bytes || limit <= to {
 		return to
 	}
-	sp.shard.mu.Lock()
-	defer sp.shard.mu.Unlock()
-	further := max(to, min(limit, sp.shard.view.learned)) - to
-	return to + paxosgroup.Slot(sort.Search(int(further), func(i int) bool { return sp.shard.view.keptAfter(to+paxosgroup.Slot(i)) >= to }))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	further := max(to, min(limit, s.view.learned)) - to
+	return to + paxosgroup.Slot(sort.Search(int(further), func(i int) bool { return s.view.keptAfter(to+paxosgroup.Slot(i)) >= to }))
 }
 
 // trimWitness truncates the log of a region without a database, up to where enough
 // databases have everything on disk that this log is not needed.
-func (sp *Space) trimWitness(ctx context.Context) error {
-	return sp.trimWithoutDatabase(ctx, func(paxosgroup.Slot) (bool, error) { return true, nil })
+func (s *Shard) trimWitness(ctx context.Context) error {
+	return s.trimWithoutDatabase(ctx, func(paxosgroup.Slot) (bool, error) { return true, nil })
 }
 
 // trimWithoutDatabase is trimWitness that asks begin before it truncates.
-func (sp *Space) trimWithoutDatabase(ctx context.Context, begin func(to paxosgroup.Slot) (bool, error)) error {
-	sp.shard.Status(ctx, true) // updates what is known of the other regions
-	st, size := sp.shard.group.Status(), sp.disk.Bytes()
-	limits := sp.limitsAt(size)
+func (s *Shard) trimWithoutDatabase(ctx context.Context, begin func(to paxosgroup.Slot) (bool, error)) error {
+	s.Status(ctx, true) // updates what is known of the other regions
+	st, size := s.group.Status(), s.space.disk.Bytes()
+	limits := s.space.limitsAt(size, s.Dropped())
 	if size <= int64(limits.KeepBytes) {
 		return nil
 	}
-	to := cutAt(st.Base, size, sp.disk.CutTo, limits, needsOf(sp.heldBy(st, noDatabase)))
+	to := cutAt(st.Base, size, s.space.disk.CutTo, limits, needsOf(s.heldBy(st, noDatabase)))
 	if to <= st.Base {
 		return nil
 	}
 	if begun, err := begin(to); !begun || err != nil {
 		return err
 	}
-	if err := sp.shard.group.Truncate(ctx, to); err != nil {
+	if err := s.group.Truncate(ctx, to); err != nil {
 		return fmt.Errorf("truncate the log up to slot %d: %w", to, err)
 	}
-	sp.shard.log.Debug("log truncated", "slot", to, "bytes", size)
+	s.log.Debug("log truncated", "slot", to, "bytes", size)
 	return nil
 }
 
 // dispensable returns the slot up to which no commit depends on the log of a region without a
 // database. None ever depends on a gateway's.
-func (sp *Space) dispensable(st paxosgroup.Status) paxosgroup.Slot {
-	if cluster.OwnIsGateway(sp.shard.cfg, st.Membership) {
+func (s *Shard) dispensable(st paxosgroup.Status) paxosgroup.Slot {
+	if cluster.OwnIsGateway(s.cfg, st.Membership) {
 		return st.Chosen
 	}
-	return min(sp.durableElsewhere(st), st.Chosen)
+	return min(s.durableElsewhere(st), st.Chosen)
 }
 
 // durableElsewhere returns the slot up to which so many other regions have everything in their databases
 // that no commit depends on this one.
-func (sp *Space) durableElsewhere(st paxosgroup.Status) paxosgroup.Slot {
+func (s *Shard) durableElsewhere(st paxosgroup.Status) paxosgroup.Slot {
 	var durable []paxosgroup.Slot
 	for _, member := range st.Membership.Members {
-		if member.Kind != paxosgroup.Voter || member.Region == sp.shard.cfg.Region {
+		if member.Kind != paxosgroup.Voter || member.Region == s.cfg.Region {
 			continue
 		}
-		if r := sp.shard.others.Heard(member.Region); r.ReplicaID == member.ID {
+		if r := s.others.Heard(member.Region); r.ReplicaID == member.ID {
 			durable = append(durable, r.Durable)
 		}
 	}

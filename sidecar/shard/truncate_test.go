@@ -95,7 +95,7 @@ func TestGatewayHoldsNoLog(t *testing.T) {
 	m := paxosgroup.Membership{Members: []paxosgroup.Member{{ID: 1, Region: "r1", Kind: paxosgroup.Voter}, {ID: 2, Region: "other", Kind: paxosgroup.Learner}}}
 	for kind, want := range map[string]paxosgroup.Slot{config.KindLearner: 0, config.KindGateway: math.MaxUint64} {
 		regions := []config.Region{{Name: "r1", Kind: config.KindVoter}, {Name: "other", Kind: kind}}
-		if got := newMain(&config.Config{Region: "r1", Regions: regions}).space.heldByOthers(m, 1).Limit(); got != want {
+		if got := newMain(&config.Config{Region: "r1", Regions: regions}).heldByOthers(m, 1).Limit(); got != want {
 			t.Errorf("beside a %s the log can be truncated up to slot %d, want %d", kind, got, want)
 		}
 	}
@@ -111,7 +111,7 @@ func TestNoCommitDependsOnAGateway(t *testing.T) {
 		s := newMain(&config.Config{Region: "own", Regions: []config.Region{{Name: "r1", Kind: config.KindVoter}, {Name: "own", Kind: tc.file}}})
 		st := paxosgroup.Status{ID: 2, Chosen: 70}
 		st.Membership.Members = []paxosgroup.Member{{ID: 1, Region: "r1", Kind: paxosgroup.Voter}, {ID: 2, Region: "own", Kind: tc.member}}
-		if got := s.space.dispensable(st); got != tc.want {
+		if got := s.dispensable(st); got != tc.want {
 			t.Errorf("%+v: the log is dispensable up to slot %d", tc, got)
 		}
 	}

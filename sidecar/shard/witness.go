@@ -41,7 +41,7 @@ func (s *Shard) witness(ctx context.Context) error {
 		case <-tick.After(BehindEvery):
 		}
 		if looks%int(TruncateEvery/BehindEvery) == 0 {
-			if err := s.space.trimWitness(ctx); err != nil && ctx.Err() == nil && err.Error() != told {
+			if err := s.trimWitness(ctx); err != nil && ctx.Err() == nil && err.Error() != told {
 				told = err.Error()
 				s.log.Warn("cannot truncate the log, retrying", "err", err)
 			}
