@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -160,7 +161,8 @@ func dial(e endpoint) (*grpc.ClientConn, error) {
 	if how == nil {
 		how = insecure.NewCredentials()
 	}
-	conn, err := grpc.NewClient(e.Admin, grpc.WithTransportCredentials(how), grpc.WithNoProxy())
+	// An answer may hold a whole row, which PostgreSQL allows to have a gigabyte.
+	conn, err := grpc.NewClient(e.Admin, grpc.WithTransportCredentials(how), grpc.WithNoProxy(), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))
 	if err != nil {
 		return nil, coded(exitUsage, "address %s: %w", e.Admin, err)
 	}

@@ -100,7 +100,7 @@ func filled(t *testing.T) *admintest.Cluster {
 		admin.LogEntry{Kind: "opening", Term: term, Region: "r1", Incarnation: 0xabc, Effective: true},
 		admin.LogEntry{Kind: "transaction", Term: term, Number: 1, Region: "r1", Incarnation: 0xabc, Effective: true, Time: at, Xid: 4711, EndLSN: 0x1_0000_00ff,
 			Tables: []admin.TableRows{{Table: "public.accounts", Rows: 2}, {Table: "public.history", Rows: 1}}, Bytes: 321,
-			Trace: "4bf92f3577b34da6a3ce929d0e0e4736", Changes: []string{"UPDATE public.accounts id=1 balance=5", "INSERT public.history id=9"}},
+			Trace: "4bf92f3577b34da6a3ce929d0e0e4736", Changes: admintest.Changes("UPDATE public.accounts id=1 balance=5", "INSERT public.history id=9")},
 		admin.LogEntry{Kind: "marks", Term: term, Number: 2, Region: "r1", Incarnation: 0xabc, Effective: true, Bytes: 40, Detail: "public.history_id_seq: 64"},
 		admin.LogEntry{Kind: "noop"},
 	)

@@ -77,7 +77,7 @@ func listHistory(cmd *cobra.Command, a *addressing, limit uint32) (best *history
 		return slices.ContainsFunc(answers, func(a answered[*historypb.ListReply]) bool { return a.err == nil && len(a.value.Silent) == 0 })
 	}
 	answers := askOver(cmd.Context(), endpoints, complete, func(ctx context.Context, conn *grpc.ClientConn) (*historypb.ListReply, error) {
-		return historypb.NewHistoryClient(conn).List(ctx, &historypb.ListRequest{Limit: limit}, grpc.MaxCallRecvMsgSize(64<<20))
+		return historypb.NewHistoryClient(conn).List(ctx, &historypb.ListRequest{Limit: limit})
 	})
 	for _, answer := range answers {
 		if answer.err == nil && (best == nil || len(answer.value.Silent) < len(best.Silent)) {

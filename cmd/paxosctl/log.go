@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -44,7 +45,7 @@ region that can read it. With -o json every entry is one line of JSON.
   paxosctl log read --follow -o json | jq 'select(.verdict == "void")'`,
 		Args: usage(cobra.NoArgs),
 	}
-	request := &adminpb.LogReadRequest{}
+	request := &adminpb.LogReadRequest{InParts: true}
 	cmd.Flags().Uint64Var(&request.From, "from", 0, "first `slot`; 0: the oldest in the log")
 	cmd.Flags().Uint32Var(&request.Limit, "limit", 0, "print at most this many entries; 0: no limit")
 	cmd.Flags().BoolVar(&request.Changes, "changes", false, "print every changed row")
@@ -110,14 +111,49 @@ func readLogAt(cmd *cobra.Command, at endpoint, request *adminpb.LogReadRequest,
 		if err != nil {
 			return begun, fromRPC("read the log", err)
 		}
-		v := admin.EntryViewOf(e)
-		if output == formatJSON {
-			err = json.NewEncoder(out).Encode(v)
-		} else {
-			err = printEntry(out, v)
-		}
-		if err != nil {
+		if err := printWithChanges(out, output, e, stream.Recv); err != nil {
 			return true, err
+		}
+	}
+}
+
+// printWithChanges prints an entry. The changes of a large transaction follow in further messages, which it takes from next
+// and prints as they come. In JSON the entry is one object on one line all the same.
+func printWithChanges(out io.Writer, output format, e *adminpb.LogEntry, next func() (*adminpb.LogEntry, error)) error {
+	w := bufio.NewWriter(out) // Flush returns the first error of a write.
+	v := admin.EntryViewOf(e)
+	v.Changes = nil
+	before, end := `,"changes":[`, ""
+	if output == formatJSON {
+		object, err := json.Marshal(v)
+		if err != nil {
+			return err
+		}
+		w.Write(object[:len(object)-1])
+		end = "}\n"
+	} else if err := printEntry(w, v); err != nil {
+		return err
+	}
+	for {
+		for _, change := range e.GetChanges() {
+			if output == formatJSON {
+				quoted, _ := json.Marshal(change) // That never fails for a string.
+				fmt.Fprintf(w, "%s%s", before, quoted)
+				before, end = ",", "]}\n"
+			} else {
+				fmt.Fprintf(w, "          %s\n", change)
+			}
+		}
+		if !e.GetMore() {
+			w.WriteString(end)
+			return w.Flush()
+		}
+		err := w.Flush()
+		if err != nil {
+			return err
+		}
+		if e, err = next(); err != nil {
+			return fromRPC(fmt.Sprintf("read the rest of slot %d", v.Slot), err)
 		}
 	}
 }
@@ -156,13 +192,6 @@ func printEntry(w io.Writer, v admin.EntryView) error {
 	}
 	line := fmt.Sprintf(entryColumns, fmt.Sprint(v.Slot), v.Kind, v.Verdict, v.Term, number, v.Region, when, xid,
 		fmt.Sprint(v.Bytes), strings.Join(what, ", "))
-	if _, err := fmt.Fprintln(w, strings.TrimRight(line, " ")); err != nil {
-		return err
-	}
-	for _, change := range v.Changes {
-		if _, err := fmt.Fprintf(w, "          %s\n", change); err != nil {
-			return err
-		}
-	}
-	return nil
+	_, err := fmt.Fprintln(w, strings.TrimRight(line, " "))
+	return err
 }

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 
 	"quorate/sidecar/checks/compare/verifypb"
 	"quorate/sidecar/status/admin"
@@ -65,7 +64,7 @@ With -o json every table is one line of JSON.
 			return err
 		}
 		defer conn.Close()
-		stream, err := verifypb.NewVerificationClient(conn).Verify(cmd.Context(), &verifypb.VerifyRequest{Tables: tables, Repair: *repair, Database: *database}, grpc.MaxCallRecvMsgSize(64<<20))
+		stream, err := verifypb.NewVerificationClient(conn).Verify(cmd.Context(), &verifypb.VerifyRequest{Tables: tables, Repair: *repair, Database: *database})
 		if err != nil {
 			return fromRPC("compare", err)
 		}

@@ -87,7 +87,7 @@ func Describe(d paxosgroup.Delivered, log Log, relations *entry.RelationCache, c
 	var totals entry.Totals
 	var databases []string // what it does to them
 	body := func(b []byte) error {
-		if !changes && !MayChangeDatabases(b) {
+		if !MayChangeDatabases(b) {
 			return totals.AddRows(r, b)
 		}
 		r.Feed(b)
@@ -97,9 +97,6 @@ func Describe(d paxosgroup.Delivered, log Log, relations *entry.RelationCache, c
 				return err
 			}
 			totals.Add(&c)
-			if changes {
-				e.Changes = append(e.Changes, string(c.AppendJSON(nil)))
-			}
 			if c.Op == entry.Message && c.Prefix == entry.DatabasePrefix {
 				change, err := catalog.DecodeDatabaseChange(c.Content)
 				if err != nil {
@@ -111,14 +108,17 @@ func Describe(d paxosgroup.Delivered, log Log, relations *entry.RelationCache, c
 			}
 		}
 	}
-	if p.Type == entry.TypeTransaction {
-		err = body(p.Body)
-	} else if e.Effective {
-		err = Fragments(log, d, p, body)
+	eachBody := func(f func([]byte) error) error { return f(p.Body) }
+	if p.Type == entry.TypeCommit {
+		if !e.Effective {
+			return e, nil
+		}
+		eachBody = func(f func([]byte) error) error { return Fragments(log, d, p, f) }
 		e.Bytes = p.Header.BodyBytes
 	}
+	err = eachBody(body)
 	if _, truncated := errors.AsType[*TruncatedError](err); truncated {
-		e.Detail, e.Changes = e.Detail+", of which the first are truncated", nil
+		e.Detail += ", of which the first are truncated"
 		return e, nil
 	}
 	if err != nil {
@@ -130,5 +130,24 @@ func Describe(d paxosgroup.Delivered, log Log, relations *entry.RelationCache, c
 	for _, t := range totals.Tables {
 		e.Tables = append(e.Tables, admin.TableRows{Table: t.Schema + "." + t.Name, Rows: t.Inserts + t.Updates + t.Deletes})
 	}
+	if changes {
+		e.Changes = func(each func(string) error) error { return eachBody(asLines(entry.NewReader(relations), each)) }
+	}
 	return e, nil
+}
+
+// asLines returns a function that takes the parts of a body, and calls each with every change in them as JSON.
+func asLines(r *entry.Reader, each func(line string) error) func([]byte) error {
+	return func(part []byte) error {
+		r.Feed(part)
+		for {
+			c, ok, err := r.Next()
+			if err != nil || !ok {
+				return err
+			}
+			if err := each(string(c.AppendJSON(nil))); err != nil {
+				return err
+			}
+		}
+	}
 }

@@ -100,8 +100,10 @@ type LogEntry struct {
 	Tables      []TableRows
 	Bytes       uint64 // of the payload
 	Trace       string // trace id in hex; empty: none
-	Changes     []string
 	Detail      string // anything else: members, marks, a fragment's number
+
+	// Changes reads the changes from the log, a line each. A transaction may have more than fit into memory. nil: there are none.
+	Changes func(each func(line string) error) error
 
 	Database     entry.Database
 	DatabaseName string // of a further database, as it is called now; empty if this region does not have it

@@ -1009,11 +1009,12 @@ func (x *TransferResponse) GetEnded() uint32 {
 
 type LogReadRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	From          uint64                 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`       // first slot; 0: the oldest that the log holds
-	Limit         uint32                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`     // 0: no limit
-	Changes       bool                   `protobuf:"varint,3,opt,name=changes,proto3" json:"changes,omitempty"` // with every row
-	Follow        bool                   `protobuf:"varint,4,opt,name=follow,proto3" json:"follow,omitempty"`   // wait for more at the end
-	Shard         string                 `protobuf:"bytes,5,opt,name=shard,proto3" json:"shard,omitempty"`      // whose log; empty: main
+	From          uint64                 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`                      // first slot; 0: the oldest that the log holds
+	Limit         uint32                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`                    // 0: no limit
+	Changes       bool                   `protobuf:"varint,3,opt,name=changes,proto3" json:"changes,omitempty"`                // with every row
+	Follow        bool                   `protobuf:"varint,4,opt,name=follow,proto3" json:"follow,omitempty"`                  // wait for more at the end
+	Shard         string                 `protobuf:"bytes,5,opt,name=shard,proto3" json:"shard,omitempty"`                     // whose log; empty: main
+	InParts       bool                   `protobuf:"varint,6,opt,name=in_parts,json=inParts,proto3" json:"in_parts,omitempty"` // the client understands LogEntry.more
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1083,6 +1084,13 @@ func (x *LogReadRequest) GetShard() string {
 	return ""
 }
 
+func (x *LogReadRequest) GetInParts() bool {
+	if x != nil {
+		return x.InParts
+	}
+	return false
+}
+
 type LogEntry struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Slot          uint64                 `protobuf:"varint,1,opt,name=slot,proto3" json:"slot,omitempty"`
@@ -1103,6 +1111,7 @@ type LogEntry struct {
 	Detail        string                 `protobuf:"bytes,16,opt,name=detail,proto3" json:"detail,omitempty"`                                 // what the other fields have no place for: members, marks, a fragment's number
 	Database      uint64                 `protobuf:"fixed64,17,opt,name=database,proto3" json:"database,omitempty"`                           // 0: the first, or none
 	DatabaseName  string                 `protobuf:"bytes,18,opt,name=database_name,json=databaseName,proto3" json:"database_name,omitempty"` // of a further database, as it is called now; empty: not known
+	More          bool                   `protobuf:"varint,19,opt,name=more,proto3" json:"more,omitempty"`                                    // the next message has further changes of this entry, and no other field but this one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1261,6 +1270,13 @@ func (x *LogEntry) GetDatabaseName() string {
 		return x.DatabaseName
 	}
 	return ""
+}
+
+func (x *LogEntry) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
 }
 
 type TableRows struct {
@@ -1700,13 +1716,14 @@ const file_admin_proto_rawDesc = "" +
 	"\bpause_ms\x18\x02 \x01(\x01R\apauseMs\x12%\n" +
 	"\x0epause_measured\x18\x03 \x01(\bR\rpauseMeasured\x12\x19\n" +
 	"\bdrain_ms\x18\x04 \x01(\x01R\adrainMs\x12\x14\n" +
-	"\x05ended\x18\x05 \x01(\rR\x05ended\"\x82\x01\n" +
+	"\x05ended\x18\x05 \x01(\rR\x05ended\"\x9d\x01\n" +
 	"\x0eLogReadRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x04R\x04from\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x18\n" +
 	"\achanges\x18\x03 \x01(\bR\achanges\x12\x16\n" +
 	"\x06follow\x18\x04 \x01(\bR\x06follow\x12\x14\n" +
-	"\x05shard\x18\x05 \x01(\tR\x05shard\"\x93\x04\n" +
+	"\x05shard\x18\x05 \x01(\tR\x05shard\x12\x19\n" +
+	"\bin_parts\x18\x06 \x01(\bR\ainParts\"\xa7\x04\n" +
 	"\bLogEntry\x12\x12\n" +
 	"\x04slot\x18\x01 \x01(\x04R\x04slot\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12!\n" +
@@ -1726,7 +1743,8 @@ const file_admin_proto_rawDesc = "" +
 	"\achanges\x18\x0f \x03(\tR\achanges\x12\x16\n" +
 	"\x06detail\x18\x10 \x01(\tR\x06detail\x12\x1a\n" +
 	"\bdatabase\x18\x11 \x01(\x06R\bdatabase\x12#\n" +
-	"\rdatabase_name\x18\x12 \x01(\tR\fdatabaseName\"5\n" +
+	"\rdatabase_name\x18\x12 \x01(\tR\fdatabaseName\x12\x12\n" +
+	"\x04more\x18\x13 \x01(\bR\x04more\"5\n" +
 	"\tTableRows\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x12\x12\n" +
 	"\x04rows\x18\x02 \x01(\x04R\x04rows\"-\n" +

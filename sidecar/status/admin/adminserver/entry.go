@@ -1,6 +1,8 @@
 package adminserver
 
 import (
+	"fmt"
+
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"quorate/sidecar/status/admin"
@@ -21,7 +23,6 @@ func entryToProto(e admin.LogEntry) *adminpb.LogEntry {
 		EndLsn:      uint64(e.EndLSN),
 		Bytes:       e.Bytes,
 		Trace:       e.Trace,
-		Changes:     e.Changes,
 		Detail:      e.Detail,
 	}
 	p.Database, p.DatabaseName = uint64(e.Database), e.DatabaseName
@@ -32,4 +33,33 @@ func entryToProto(e admin.LogEntry) *adminpb.LogEntry {
 		p.Tables = append(p.Tables, &adminpb.TableRows{Table: t.Table, Rows: t.Rows})
 	}
 	return p
+}
+
+// changesBytesMax is how many bytes of changes one message has, unless a single row is larger. An earlier paxosctl takes no more.
+const changesBytesMax = 4 << 20
+
+// sendEntry sends an entry in as many messages as its changes need. inParts says that the client can take more than one.
+func sendEntry(e admin.LogEntry, inParts bool, send func(*adminpb.LogEntry) error) error {
+	part, size := entryToProto(e), 0
+	if e.Changes == nil {
+		return send(part)
+	}
+	err := e.Changes(func(line string) error {
+		if size > 0 && size+len(line) > changesBytesMax {
+			if !inParts {
+				return fmt.Errorf("slot %d has more changes than this paxosctl can print: use that of the sidecar's version", e.Slot)
+			}
+			part.More = true
+			if err := send(part); err != nil {
+				return err
+			}
+			part, size = &adminpb.LogEntry{}, 0
+		}
+		part.Changes, size = append(part.Changes, line), size+len(line)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return send(part)
 }

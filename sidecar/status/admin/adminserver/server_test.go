@@ -209,7 +209,7 @@ func TestLogRead(t *testing.T) {
 	c.Append(
 		admin.LogEntry{Kind: "opening", Term: paxosgroup.Ballot{Counter: 1, Replica: 1}, Region: "r1", Effective: true},
 		admin.LogEntry{Kind: "transaction", Term: paxosgroup.Ballot{Counter: 1, Replica: 1}, Number: 1, Region: "r1", Effective: true,
-			Time: at, Xid: 1 << 33, EndLSN: 0x1_0000_00ff, Tables: []admin.TableRows{{Table: "public.t", Rows: 3}}, Bytes: 99, Trace: "4bf9", Changes: []string{"INSERT public.t id=1"}},
+			Time: at, Xid: 1 << 33, EndLSN: 0x1_0000_00ff, Tables: []admin.TableRows{{Table: "public.t", Rows: 3}}, Bytes: 99, Trace: "4bf9", Changes: admintest.Changes("INSERT public.t id=1")},
 		admin.LogEntry{Kind: "noop"},
 	)
 	entries, err := readAll(t, c.Region("r1"), &adminpb.LogReadRequest{})

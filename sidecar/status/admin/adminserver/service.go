@@ -83,7 +83,7 @@ func (s *service) LogRead(r *adminpb.LogReadRequest, stream grpc.ServerStreaming
 			if left > 0 {
 				left--
 			}
-			return stream.Send(entryToProto(e))
+			return sendEntry(e, r.GetInParts(), stream.Send)
 		})
 		if err != nil {
 			return rpcError(err)

@@ -320,3 +320,15 @@ func (r *Region) Fresh(ctx context.Context) (paxosgroup.Slot, error) {
 func (r *Region) Version() admin.VersionInfo {
 	return admin.VersionInfo{Version: "v1.2.3", Commit: "0123456789ab", GoVersion: "go1.26.0", Protocol: 1, Postgres: "15.18"}
 }
+
+// Changes returns a LogEntry.Changes with these lines.
+func Changes(lines ...string) func(func(string) error) error {
+	return func(each func(string) error) error {
+		for _, line := range lines {
+			if err := each(line); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
