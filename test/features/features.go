@@ -20,7 +20,7 @@ type Feature struct {
 	SQL     []string         // each must succeed
 	Since   map[int][]string // the same, from a major version of PostgreSQL on
 	Refused []string         // each must fail: with "cannot replicate", or the words in RefusedBy
-	// RefusedBy is part of PostgreSQL's own message where it is PostgreSQL that refuses.
+	// RefusedBy names the SQLSTATE where it is PostgreSQL that refuses.
 	RefusedBy string
 }
 
@@ -210,7 +210,7 @@ var All = []Feature{
 		Refused: []string{"DELETE FROM pg_enum WHERE enumtypid = 'stage'::regtype AND enumlabel = 'void'"}},
 	{Name: "Commands on tables in the schema `pg_toast`", Way: Refused, SQL: []string{"CREATE TABLE letter (id int PRIMARY KEY, body text)", "SET allow_system_table_mods = on"},
 		Refused: []string{"DO $$ BEGIN EXECUTE format('ALTER TABLE %s RENAME TO long', (SELECT reltoastrelid::regclass FROM pg_class WHERE oid = 'letter'::regclass)); END $$"}},
-	{Name: "Two-phase commit", Way: Refused, RefusedBy: "prepared transactions are disabled", SQL: []string{"BEGIN"}, Refused: []string{"PREPARE TRANSACTION 'x'"}},
+	{Name: "Two-phase commit", Way: Refused, RefusedBy: "SQLSTATE 55000", SQL: []string{"BEGIN"}, Refused: []string{"PREPARE TRANSACTION 'x'"}},
 	{Name: "Temporary objects, and grants on them", Way: Local, SQL: []string{
 		"CREATE TABLE title (id int PRIMARY KEY, name text)", "INSERT INTO title VALUES (1, 'Dr')", "BEGIN", "CREATE TEMP TABLE work (a int)", "CREATE INDEX ON work (a)", "ALTER TABLE work ADD b int", "DROP TABLE work", "UPDATE title SET name = 'Prof'", "COMMIT",
 		"SELECT * INTO TEMP work3 FROM title", "GRANT SELECT ON work3 TO PUBLIC", "CREATE TABLE from_temp (LIKE work3)", "DROP TABLE IF EXISTS work3, work4", "CREATE FUNCTION pg_temp.fill(n int) RETURNS text LANGUAGE sql AS 'SELECT ''v'' || n'", "INSERT INTO title VALUES (2, pg_temp.fill(2))",
