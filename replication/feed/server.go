@@ -25,6 +25,10 @@ const syncInterval = time.Second
 // payloadBytesMax is the largest message of the embedded server.
 const payloadBytesMax = 8 << 20
 
+// storeBytesMax is far above any disk, because each stream has a limit of its own. Without this one, JetStream would take
+// three quarters of the space that is free at its start, and drop messages beyond that even after the disk was emptied.
+const storeBytesMax = 1 << 56
+
 // ServerConfig of an embedded NATS server with JetStream.
 type ServerConfig struct {
 	ListenAddr string // for clients, HOST:PORT; port 0 takes a free one
@@ -46,8 +50,6 @@ type ServerConfig struct {
 	// the log, and only consumers that had read them already see them twice, under the
 	// same ids.
 	SyncAlways bool
-
-	StoreBytesMax int64 // of all streams on this server. 0: no limit except the disk
 
 	TLS *TLS // nil: any client that reaches the server may do anything
 
@@ -83,7 +85,7 @@ func (c *ServerConfig) options() (*server.Options, error) {
 		StoreDir:               c.StoreDir,
 		SyncAlways:             c.SyncAlways,
 		SyncInterval:           syncInterval,
-		JetStreamMaxStore:      c.StoreBytesMax,
+		JetStreamMaxStore:      storeBytesMax,
 		MaxPayload:             payloadBytesMax,
 		DisableJetStreamBanner: true,
 	}

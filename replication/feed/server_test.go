@@ -6,6 +6,7 @@ import (
 	"net"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -77,5 +78,22 @@ func TestServerConfig(t *testing.T) {
 				t.Errorf("%v does not say %q", err, tc.want)
 			}
 		})
+	}
+}
+
+// A server may start while its disk is nearly full. It must use the room that an operator makes later.
+func TestFreeSpaceAtTheStartIsNoLimit(t *testing.T) {
+	dir := t.TempDir()
+	s, err := StartServer(ServerConfig{ListenAddr: "127.0.0.1:0", StoreDir: dir, ServerName: "r1"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	var disk syscall.Statfs_t
+	if err := syscall.Statfs(dir, &disk); err != nil {
+		t.Fatal(err)
+	}
+	if limit, size := s.server.JetStreamConfig().MaxStore, int64(disk.Blocks)*int64(disk.Bsize); limit < size {
+		t.Errorf("JetStream stores at most %d bytes on a disk of %d", limit, size)
 	}
 }
