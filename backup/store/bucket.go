@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
 	"os"
 	"slices"
@@ -58,7 +59,7 @@ func openBucket(location string) (*bucket, error) {
 	if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || endpoint.Host == "" || endpoint.User != nil || strings.Trim(endpoint.Path, "/") != "" {
 		return nil, errors.New("write the store's endpoint as https://HOST:PORT or http://HOST:PORT")
 	}
-	b := &bucket{location: location, bucketName: u.Host}
+	b := &bucket{location: location, bucketName: u.Host, requests: &requester{silence: requestSilence, patience: requestPatience}}
 	if prefix := strings.Trim(u.Path, "/"); prefix != "" {
 		if err := checkName(prefix); err != nil {
 			return nil, err
@@ -68,7 +69,7 @@ func openBucket(location string) (*bucket, error) {
 	var keys credentials.Provider
 	switch from := query.Get("credentials"); {
 	case from == instanceRole:
-		keys = &credentials.IAM{}
+		keys = &credentials.IAM{Client: &http.Client{Transport: metadataTransport{b.requests}}}
 	case strings.HasPrefix(from, "/"):
 		keys = &credentials.FileAWSCredentials{Filename: from}
 	case from != "":
@@ -89,7 +90,6 @@ func openBucket(location string) (*bucket, error) {
 	// Google Cloud Storage has conditions on writes only in headers that cannot be mixed with those of S3.
 	b.unconditional.Store(s3utils.IsGoogleEndpoint(*endpoint))
 	secure := endpoint.Scheme == "https"
-	b.requests = &requester{silence: requestSilence, patience: requestPatience}
 	if b.requests.transport, err = minio.DefaultTransport(secure); err != nil {
 		return nil, err
 	}

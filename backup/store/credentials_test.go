@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"quorate/test/flakys3"
 	"quorate/test/seaweedfs"
 )
 
@@ -22,12 +23,7 @@ func testCredentials(t *testing.T, server *seaweedfs.Server) {
 		fmt.Fprintf(w, `{"AccessKeyId": %q, "SecretAccessKey": %q, "Expiration": "2999-01-01T00:00:00Z"}`, seaweedfs.AccessKey, seaweedfs.SecretKey)
 	}))
 	defer metadata.Close()
-	for _, variable := range os.Environ() {
-		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AWS_") {
-			t.Setenv(name, "")
-		}
-	}
-	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", metadata.URL)
+	useOnly(t, metadata)
 	empty := filepath.Join(t.TempDir(), "empty")
 	if err := os.WriteFile(empty, []byte("[default]\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -58,5 +54,33 @@ func testCredentials(t *testing.T, server *seaweedfs.Server) {
 				t.Errorf("the metadata service was asked %d times", n)
 			}
 		})
+	}
+}
+
+// useOnly makes a metadata service the only one that the client knows.
+func useOnly(t *testing.T, metadata *httptest.Server) {
+	for _, variable := range os.Environ() {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AWS_") {
+			t.Setenv(name, "")
+		}
+	}
+	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", metadata.URL)
+}
+
+func TestBusyMetadataServiceIsAskedAgain(t *testing.T) {
+	var asked atomic.Int32
+	metadata := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if asked.Add(1) == 1 {
+			w.WriteHeader(http.StatusTooManyRequests)
+			return
+		}
+		fmt.Fprint(w, `{"AccessKeyId": "key", "SecretAccessKey": "secret", "Expiration": "2999-01-01T00:00:00Z"}`)
+	}))
+	defer metadata.Close()
+	address := flakys3.Start(t).Address
+	useOnly(t, metadata)
+	put(t, open(t, "s3://"+flakys3.Bucket+"?region=here&credentials=instance&endpoint=http://"+address), "object", []byte("content"))
+	if n := asked.Load(); n != 2 {
+		t.Errorf("the service was asked %d times, want twice", n)
 	}
 }

@@ -168,3 +168,17 @@ type readCloser struct {
 
 func (r readCloser) Read(p []byte) (int, error) { return r.read(p) }
 func (r readCloser) Close() error               { return r.close() }
+
+// metadataTransport carries the requests for the keys of a machine's role. The client library would turn a refusal of that
+// service into plain text. As a failure of the transport, a refusal that may pass is repeated like any other request.
+type metadataTransport struct{ requests *requester }
+
+// RoundTrip implements http.RoundTripper.
+func (m metadataTransport) RoundTrip(request *http.Request) (*http.Response, error) {
+	answer, err := m.requests.RoundTrip(request)
+	if err == nil && (answer.StatusCode == http.StatusTooManyRequests || answer.StatusCode >= http.StatusInternalServerError) {
+		answer.Body.Close()
+		return nil, errors.New("the service that has the role's keys answers " + answer.Status)
+	}
+	return answer, err
+}

@@ -161,3 +161,19 @@ func TestEncryptionAndAddressing(t *testing.T) {
 		t.Errorf("requests %q, want %q", got, want)
 	}
 }
+
+func TestServerThatDeniesMissingObjects(t *testing.T) {
+	b, server := flakyBucket(t, "")
+	server.Fail(func(r *http.Request) flakys3.Fault {
+		if r.Method == http.MethodGet {
+			return flakys3.Denied
+		}
+		return flakys3.None
+	})
+	want := random(uploadBytes + 1)
+	put(t, b, "large", want)
+	server.Fail(nil)
+	if got, err := get(t.Context(), b, "large"); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("got %d bytes of %d: %v", len(got), len(want), err)
+	}
+}

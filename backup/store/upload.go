@@ -66,11 +66,12 @@ func (u *upload) md5() string {
 // inParts makes a multipart upload. The client library's own cannot repeat a single step, and
 // refuses content of unknown length for Google Cloud Storage.
 func (u *upload) inParts(ctx context.Context) (err error) {
-	// Servers differ in whether they check the condition of a multipart upload.
+	// Servers differ in whether they check the condition of a multipart upload. Some deny access to an object that does
+	// not exist, unless the keys may list the whole bucket.
 	if taken, err := u.open(ctx, u.name); err == nil {
 		taken.Close()
 		return ErrExists
-	} else if minio.ToErrorResponse(err).Code != minio.NoSuchKey {
+	} else if code := minio.ToErrorResponse(err).Code; code != minio.NoSuchKey && code != minio.AccessDenied {
 		return err
 	}
 	key, id := u.prefix+u.name, ""

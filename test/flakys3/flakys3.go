@@ -34,6 +34,7 @@ const (
 	Stall              // the same, but the connection stays open for Server.StallFor first
 	Cold               // the object is in an archive class
 	Unsupported        // 400, as for a header that the server does not know
+	Denied             // 403, as for a missing object if the keys may list only a prefix
 )
 
 // Bucket is the only one that a server has. It may be named in the path or in the host.
@@ -141,6 +142,8 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, body []byte) (fa
 		w.WriteHeader(http.StatusNotFound)
 	case Cold:
 		refuse(w, http.StatusForbidden, "InvalidObjectState")
+	case Denied:
+		refuse(w, http.StatusForbidden, "AccessDenied")
 	case Unsupported:
 		refuse(w, http.StatusBadRequest, "InvalidArgument")
 	default:
