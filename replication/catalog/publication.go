@@ -12,8 +12,8 @@ import (
 // changed it is created again, which the sidecar recognises by its oid.
 func createPublication(ctx context.Context, tx pgx.Tx, name string, ours bool) error {
 	var all, complete bool
-	err := tx.QueryRow(ctx, `SELECT puballtables, pubinsert AND pubupdate AND pubdelete AND pubtruncate AND NOT pubviaroot
-		FROM pg_publication WHERE pubname = $1`, name).Scan(&all, &complete)
+	err := tx.QueryRow(ctx, `SELECT puballtables AND NOT EXISTS (SELECT FROM pg_publication_rel exception WHERE exception.prpubid = p.oid),
+		pubinsert AND pubupdate AND pubdelete AND pubtruncate AND NOT pubviaroot FROM pg_publication p WHERE pubname = $1`, name).Scan(&all, &complete)
 	if err == nil && ours && !(all && complete) {
 		if err := releasePublication(ctx, tx, name); err != nil {
 			return err

@@ -1,6 +1,10 @@
 package typinput
 
-import "strings"
+import (
+	"strings"
+
+	"quorate/replication/pgversion"
+)
 
 // A rule says how to read the texts that match a pattern. Its SQL has the text as @. It names
 // everything with its schema, because it runs with the caller's search_path, and has no constant
@@ -15,7 +19,7 @@ const dangling = `pg_catalog.int4or(pg_catalog.hashtext(@), -268435456)::pg_cata
 var local = rule{`^(pg_(toast_)?temp_[0-9]+([.]|$)|pg_toast[.]pg_toast_[0-9]{5})`, dangling}
 
 // readers are the rules of each type of pg_catalog. The first that matches counts.
-var readers = map[string][]rule{
+var readers = withObjectTypes(map[string][]rule{
 	// Rounding to the precision of a column does not check the range.
 	"timestamp":   {{`^294277-01-01 00:00:00$`, `pg_catalog.timestamp_in('294276-12-31 23:59:59.9', 0, 0)`}},
 	"timestamptz": {{`^294277-01-01 00:00:00[+]00$`, `pg_catalog.timestamptz_in('294276-12-31 23:59:59.9+00', 0, 0)`}},
@@ -32,12 +36,20 @@ var readers = map[string][]rule{
 	"aclitem": {{`^[0-9]+=|/[0-9]+$`, `pg_catalog.` + droppedRoles + `(@)`}},
 
 	// An overloaded name cannot be read at all. A sender that can, adds the arguments.
-	"regproc": {local, {`[)]$`, `pg_catalog.regprocedurein($1)::pg_catalog.oid`}},
-	"regoper": {local, {`[)]$`, `pg_catalog.regoperatorin($1)::pg_catalog.oid`}},
+	"regproc": {{`[)]$`, `pg_catalog.regprocedurein($1)::pg_catalog.oid`}},
+	"regoper": {{`[)]$`, `pg_catalog.regoperatorin($1)::pg_catalog.oid`}},
+})
 
-	"regclass": {local}, "regtype": {local}, "regprocedure": {local}, "regoperator": {local},
-	"regnamespace": {local}, "regcollation": {local}, "regconfig": {local}, "regdictionary": {local},
-	"regrole": nil,
+// withObjectTypes adds regclass and its like. Only the objects of a database can have a local name.
+func withObjectTypes(rules map[string][]rule) map[string][]rule {
+	for _, t := range pgversion.ObjectTypes {
+		var first []rule
+		if !t.Shared {
+			first = []rule{local}
+		}
+		rules[t.Name] = append(first, rules[t.Name]...)
+	}
+	return rules
 }
 
 const farOffset = `[+-](1[6-9]|[2-9][0-9]|[0-9]{3})`

@@ -33,9 +33,7 @@ BEGIN
     -- The text of a value leaves out the schema pg_catalog, also in the types of arguments.
     INSERT INTO quorate.dropped_objects
     SELECT now(), jsonb_object_agg(n.type || ' ' || regexp_replace(quorate.unquoted(d.object_identity), '(^|[(,])pg_catalog[.]', E'\\1', 'g'), d.objid)
-      FROM pg_event_trigger_dropped_objects() d JOIN (VALUES
-            ('pg_class'::regclass, 'regclass'), ('pg_type', 'regtype'), ('pg_proc', 'regprocedure'), ('pg_operator', 'regoperator'), ('pg_collation', 'regcollation'),
-            ('pg_ts_config', 'regconfig'), ('pg_ts_dict', 'regdictionary'), ('pg_namespace', 'regnamespace')) n (catalog, type) ON n.catalog = d.classid
+      FROM pg_event_trigger_dropped_objects() d JOIN /* pgversion.ObjectTypes */ n ON n.catalog = d.classid AND NOT n.ambiguous
      WHERE d.objsubid = 0 AND d.object_identity IS NOT NULL HAVING count(*) > 0;
     PERFORM quorate.forget_old_names();
 END $$;

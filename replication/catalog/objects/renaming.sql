@@ -5,11 +5,9 @@
 -- naming_types returns the types whose values change their text when an object of a catalog gets another name or schema.
 CREATE OR REPLACE FUNCTION quorate.naming_types(catalog oid) RETURNS oid[]
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT ARRAY(SELECT n.type::regtype::oid FROM (VALUES
-            ('regclass', '{pg_class}'), ('regtype', '{pg_class,pg_type}'), ('regproc', '{pg_proc}'), ('regprocedure', '{pg_class,pg_type,pg_proc}'),
-            ('regoper', '{pg_operator}'), ('regoperator', '{pg_class,pg_type,pg_operator}'),
-            ('regcollation', '{pg_collation}'), ('regconfig', '{pg_ts_config}'), ('regdictionary', '{pg_ts_dict}'), ('regnamespace', '{}')) n (type, catalogs)
-         WHERE catalog = ANY (n.catalogs::regclass[] || '{pg_namespace,pg_extension}'))
+    SELECT ARRAY(SELECT to_regtype(n.type)::oid FROM /* pgversion.ObjectTypes */ n
+         WHERE NOT n.shared AND (naming_types.catalog IN (n.catalog, 'pg_namespace'::regclass, 'pg_extension'::regclass)
+                                 OR n.names_types AND naming_types.catalog IN ('pg_class'::regclass, 'pg_type'::regclass)))
 $$;
 
 -- tables_with lists the logged tables that have values of some types, also within arrays, domains, ranges and composite types.

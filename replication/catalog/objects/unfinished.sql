@@ -190,7 +190,7 @@ BEGIN
         SELECT a.pid, a.query FROM pg_locks l JOIN pg_stat_activity a ON a.pid = l.pid
          WHERE l.relation = concurrent_clients.relation AND l.mode = 'ShareUpdateExclusiveLock' AND l.granted AND a.datname = current_database()
            AND a.backend_type = 'client backend' AND a.pid <> pg_backend_pid() OFFSET 0) h
-      WHERE NOT quorate.says(h.query, '^\s*(vacuum|analy[sz]e)\M');
+      WHERE NOT quorate.says(h.query, '^\s*(/* pgversion.Maintenance */|analy[sz]e)\M');
 END $$;
 
 -- is_in_concurrent_command reports whether a table has such a client.
