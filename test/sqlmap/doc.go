@@ -1,4 +1,4 @@
-// Package sqlmap tests that replication/catalog/objects/README.md agrees with the source: its
+// Package sqlmap tests that replication/catalog/objects/README.md agrees with the source: its files, its
 // settings with their writers and readers, its event triggers, and the functions that it names.
 //
 // The tests read text, and need no server. They find a setting where its name is written out.

@@ -139,3 +139,22 @@ func TestNamedFunctionsExist(t *testing.T) {
 		}
 	}
 }
+
+func TestEachFileHasALine(t *testing.T) {
+	listed := map[string]bool{}
+	for _, r := range rowsOf(t, "file") {
+		listed[r["file"]] = r["what it does"] != ""
+	}
+	for _, path := range productFiles(t, ".sql") {
+		if name, installed := strings.CutPrefix(path, objects+"/"); installed {
+			link := "[" + name + "](" + name + ")"
+			if !listed[link] {
+				t.Errorf("%s does not say what %s does", page, name)
+			}
+			delete(listed, link)
+		}
+	}
+	for link := range listed {
+		t.Errorf("%s lists %s, which does not exist", page, link)
+	}
+}
