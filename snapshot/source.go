@@ -98,7 +98,7 @@ func (s *survey) names(ctx context.Context) error {
 		return fmt.Errorf("list roles: %w", err)
 	}
 	rows, err = s.conn.Query(ctx, `SELECT extname::text, extversion, n.nspname::text, pg_get_userbyid(extowner)::text
-		FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace ORDER BY e.oid`) // an extension may need those created before it
+		FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace ORDER BY e.oid`) // for older receivers, which lack requiredFirst
 	if err == nil {
 		s.m.Extensions, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (*snapshotpb.Extension, error) {
 			var e snapshotpb.Extension

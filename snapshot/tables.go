@@ -70,7 +70,7 @@ func (s *survey) add(sh tableShape) (queries []partQuery) {
 const usedOrigins = `n.nspname = '` + entry.LocalSchema + `' AND c.relname = '` + entry.OriginTable + `' AND pg_relation_size(c.oid) > 0`
 
 // shapes lists everything with rows to copy. What was altered last comes first, so that a table
-// which is emptied or refreshed again and again is read before the next time.
+// which is emptied or refreshed again and again is read before the next time. A negative age is that of a long frozen row.
 func (s *survey) shapes(ctx context.Context) ([]tableShape, error) {
 	kinds, generated := []string{"r"}, []string{""}
 	if s.m.Level > 0 {
@@ -86,7 +86,7 @@ func (s *survey) shapes(ctx context.Context) ([]tableShape, error) {
 		       ARRAY (SELECT a.attname::text FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated::text = ANY ($2) ORDER BY a.attnum),
 		       ARRAY (SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated::text = ANY ($2) ORDER BY a.attnum)
 		  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-		 WHERE c.relkind::text = ANY ($1) AND c.relispopulated AND c.relpersistence = 'p' AND (`+userSchema+` OR `+usedOrigins+`) ORDER BY age(c.xmin), c.oid`, kinds, generated)
+		 WHERE c.relkind::text = ANY ($1) AND c.relispopulated AND c.relpersistence = 'p' AND (`+userSchema+` OR `+usedOrigins+`) ORDER BY age(c.xmin) < 0, age(c.xmin), c.oid`, kinds, generated)
 	if err != nil {
 		return nil, fmt.Errorf("list tables: %w", err)
 	}

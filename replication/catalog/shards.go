@@ -212,7 +212,7 @@ func SchemasFor(ctx context.Context, conn *pgx.Conn, schemas []string) error {
 			WHEN s.name IS NOT NULL THEN format('schema %I belongs to shard %s already: see paxosctl shard list', w.name, s.name)
 			ELSE format('schema %I cannot belong to a shard: it is not for tables of users', w.name) END
 		FROM unnest($1::text[]) w (name) LEFT JOIN pg_namespace n ON n.nspname = w.name LEFT JOIN quorate.shard s ON w.name = ANY (s.schemas)
-		LEFT JOIN pg_namespace near ON n.oid IS NULL AND near.nspname IN (lower(w.name), replace(regexp_replace(w.name, '^"(.*)"$', '\1'), '""', '"'))
+		LEFT JOIN pg_namespace near ON n.oid IS NULL AND near.nspname IN (lower(w.name COLLATE "C"), replace(regexp_replace(w.name, '^"(.*)"$', '\1'), '""', '"'))
 		WHERE n.nspname IS NULL OR n.oid < 16384 AND w.name <> 'public' OR w.name LIKE 'pg\_%' OR w.name IN ('quorate', 'quorate_fence') OR s.name IS NOT NULL LIMIT 1`, schemas).Scan(&problem)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):

@@ -18,7 +18,7 @@ const (
 	quiet = `SELECT pg_catalog.set_config(s.name, s.value, s.name = 'role') FROM (VALUES %s
 	('pg_stat_statements.track', 'none'), ('auto_explain.log_min_duration', '-1'), ('log_statement', 'none'), ('log_duration', 'off'),
 	('log_min_duration_statement', '-1'), ('log_min_duration_sample', '-1'), ('log_transaction_sample_rate', '0')) s (name, value)
-	WHERE pg_catalog.lower(coalesce(pg_catalog.current_setting('` + ShowSetting + `', true), '')) NOT IN ('on', 'true', 'yes', '1')%s`
+	WHERE pg_catalog.lower(coalesce(pg_catalog.current_setting('` + ShowSetting + `', true), '') COLLATE pg_catalog."C") NOT IN ('on', 'true', 'yes', '1')%s`
 	// Only superusers may make these settings. The sidecar's role can become one, and does so for this statement.
 	superuser = `(SELECT pg_catalog.min(r.rolname::pg_catalog.text) FROM pg_catalog.pg_roles r WHERE r.rolsuper AND pg_catalog.pg_has_role(r.oid, 'MEMBER'))`
 )

@@ -168,7 +168,7 @@ func startsWith(ctx context.Context, conn *pgx.Conn, databases []string, name st
 					ELSE format('ALTER ROLE %I IN DATABASE %I', r.rolname, d.datname) END || format(' RESET %s', $1::text)
 			FROM pg_db_role_setting s CROSS JOIN unnest(s.setconfig) c LEFT JOIN pg_roles r ON r.oid = s.setrole LEFT JOIN pg_database d ON d.oid = s.setdatabase
 			WHERE split_part(c, '=', 1) = $1 AND (s.setdatabase = 0 OR d.datname = ANY ($3)))
-		SELECT who, reset FROM given WHERE lower(value) = ANY ($2) ORDER BY place, who`, name, values, databases)
+		SELECT who, reset FROM given WHERE lower(value COLLATE "C") = ANY ($2) ORDER BY place, who`, name, values, databases)
 	if err != nil {
 		return nil, err
 	}
@@ -250,8 +250,8 @@ func checkEventTriggers(ctx context.Context, conn *pgx.Conn, settings map[string
 func checkLoginTriggers(ctx context.Context, conn *pgx.Conn, add addProblem) error {
 	rows, err := conn.Query(ctx, `SELECT quote_ident(t.evtname) || ' (function ' || t.evtfoid::regproc || ')' FROM pg_event_trigger t JOIN pg_proc p ON p.oid = t.evtfoid
 		WHERE t.evtevent = 'login' AND t.evtenabled IN ('O', 'A')
-		AND p.prosrc ~* '\m(insert\s+into|update|delete\s+from|merge\s+into|truncate|copy)\M'
-		AND p.prosrc !~* '\m(read_only_sql_transaction|25006|when\s+others)\M' ORDER BY 1`)
+		AND p.prosrc COLLATE "C" ~* '\m(insert\s+into|update|delete\s+from|merge\s+into|truncate|copy)\M'
+		AND p.prosrc COLLATE "C" !~* '\m(read_only_sql_transaction|25006|when\s+others)\M' ORDER BY 1`)
 	if err != nil {
 		return err
 	}

@@ -93,7 +93,7 @@ func (s *Session) noteRunning(ctx context.Context, took time.Duration) error {
 	s.admin.mu.Lock()
 	defer s.admin.mu.Unlock()
 	// The last two events are waits for a read that another process has begun.
-	const look = `SELECT coalesce(max(query), ''), coalesce(bool_or(lower(wait_event) IN ('datafileread', 'bufferio', 'aioiocompletion')), false)
+	const look = `SELECT coalesce(max(query), ''), coalesce(bool_or(lower(wait_event COLLATE "C") IN ('datafileread', 'bufferio', 'aioiocompletion')), false)
 		FROM pg_stat_activity WHERE pid = $1 AND state = 'active'`
 	var running string
 	var reading bool

@@ -72,7 +72,7 @@ func (c *connection) sampleWaits(ctx context.Context, leads func() bool) error {
 // commitsQuery has a row for each client whose transaction has written, and at least one row. No statement's text leaves the server.
 const commitsQuery = `
 SELECT pg_catalog.pg_current_wal_flush_lsn()::text, a.backend_xid::text::bigint,
-       CASE WHEN a.state = 'active' AND a.query ~* '^\s*(commit|end)\M[^;]*;?\s*$' THEN a.query_start END, coalesce(a.wait_event = 'SyncRep', false)
+       CASE WHEN a.state = 'active' AND a.query COLLATE "C" ~* '^\s*(commit|end)\M[^;]*;?\s*$' THEN a.query_start END, coalesce(a.wait_event = 'SyncRep', false)
   FROM (SELECT) one LEFT JOIN pg_catalog.pg_stat_get_activity(NULL) a
     ON a.backend_xid IS NOT NULL AND a.backend_type = 'client backend' AND pg_catalog.split_part(a.application_name, ' ', 1) <> $1`
 

@@ -58,6 +58,28 @@ func TestSQLWorksOnWornServers(t *testing.T) {
 	}
 }
 
+// goComment matches a line that is only a comment. Go has no function that findFolding would take for one of SQL.
+var goComment = regexp.MustCompile(`(?m)^\t*//.*$`)
+
+// The sidecar's own queries run in the same databases. There lower('BufferIO') may be 'bufferıo'.
+func TestQueriesFoldCaseInAnyLocale(t *testing.T) {
+	sources := repository(t)
+	for _, folder := range []string{"backup", "cmd", "replication", "sidecar", "snapshot"} {
+		err := fs.WalkDir(sources, folder, func(name string, _ fs.DirEntry, err error) error {
+			if ext := path.Ext(name); err != nil || ext != ".go" && ext != ".sql" || strings.HasSuffix(name, "_test.go") || path.Dir(name) == installedSQL {
+				return err
+			}
+			source, err := fs.ReadFile(sources, name)
+			text := goComment.ReplaceAllString(sqlComment.ReplaceAllString(string(source), "$1"), "")
+			findFolding(text, func(at int, advice string) { t.Errorf("%s:%d: %s", name, 1+strings.Count(text[:at], "\n"), advice) })
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 func TestSQLBreachesAreFound(t *testing.T) {
 	const reads = "CREATE OR REPLACE FUNCTION quorate.f() RETURNS void LANGUAGE plpgsql %s AS $$ BEGIN GET DIAGNOSTICS c = PG_CONTEXT; END $$;"
 	for sql, want := range map[string]int{
@@ -89,18 +111,7 @@ func sqlBreaches(sql string) (found []string) {
 	add := func(at int, advice string) {
 		found = append(found, fmt.Sprintf("%d: %s", 1+strings.Count(sql[:at], "\n"), advice))
 	}
-	for _, m := range foldingMatch.FindAllStringSubmatchIndex(sql, -1) {
-		if m[2] < 0 && m[4] < 0 {
-			add(m[0], `~* goes by the database's locale: write COLLATE "C" after the pattern`)
-		}
-	}
-	for _, m := range foldingCall.FindAllStringSubmatchIndex(sql, -1) {
-		name, arguments := sql[m[2]:m[3]], parenthesis(sql[m[3]:])
-		folds := (name == "lower" || name == "upper") && !rangeBound.MatchString(arguments) || foldingFlag.MatchString(arguments)
-		if folds && !strings.Contains(arguments, "COLLATE ") {
-			add(m[0], name+` folds case by the database's locale: give an argument COLLATE "C"`)
-		}
-	}
+	findFolding(sql, add)
 	at := 0
 	for line := range strings.Lines(sql) {
 		switch {
@@ -128,6 +139,22 @@ func sqlBreaches(sql string) (found []string) {
 		}
 	}
 	return found
+}
+
+// findFolding reports each place that folds letter case by the database's locale.
+func findFolding(sql string, add func(at int, advice string)) {
+	for _, m := range foldingMatch.FindAllStringSubmatchIndex(sql, -1) {
+		if m[2] < 0 && m[4] < 0 {
+			add(m[0], `~* goes by the database's locale: write COLLATE "C" after the pattern`)
+		}
+	}
+	for _, m := range foldingCall.FindAllStringSubmatchIndex(sql, -1) {
+		name, arguments := sql[m[2]:m[3]], parenthesis(sql[m[3]:])
+		folds := (name == "lower" || name == "upper") && !rangeBound.MatchString(arguments) || foldingFlag.MatchString(arguments)
+		if folds && !strings.Contains(arguments, "COLLATE ") {
+			add(m[0], name+` folds case by the database's locale: give an argument COLLATE "C"`)
+		}
+	}
 }
 
 // parenthesis returns the beginning of sql up to the parenthesis that closes its first one.

@@ -36,10 +36,10 @@ func readSettings(ctx context.Context, conn *pgx.Conn) ([]*profilepb.Setting, er
 	if err := conn.QueryRow(ctx, "SELECT coalesce(pg_read_file('postmaster.opts', 0, 65536, true), '')").Scan(&options); err != nil {
 		return nil, err
 	}
-	rows, err := conn.Query(ctx, `WITH files AS MATERIALIZED (SELECT lower(name) AS name, setting, seqno FROM pg_file_settings WHERE applied),
+	rows, err := conn.Query(ctx, `WITH files AS MATERIALIZED (SELECT lower(name COLLATE "C") AS name, setting, seqno FROM pg_file_settings WHERE applied),
 		found AS MATERIALIZED (
-			SELECT s.name, current_setting(s.name) AS shown, s.setting, s.boot_val, s.context, $2::jsonb ->> lower(s.name) AS argument,
-				(SELECT f.setting FROM files f WHERE f.name = lower(s.name) ORDER BY f.seqno DESC LIMIT 1) AS filed,
+			SELECT s.name, current_setting(s.name) AS shown, s.setting, s.boot_val, s.context, $2::jsonb ->> lower(s.name COLLATE "C") AS argument,
+				(SELECT f.setting FROM files f WHERE f.name = lower(s.name COLLATE "C") ORDER BY f.seqno DESC LIMIT 1) AS filed,
 				s.source IN ('global', 'database', 'user', 'database user', 'client', 'session') AS hidden
 			FROM pg_settings s WHERE s.name = ANY ($1))
 		SELECT name,

@@ -78,7 +78,7 @@ const routineRows = `
 	UNION ALL SELECT 'routine', ` + routine + `, 'SELECT set_config($1, $2, $3)', 'sql' FROM pg_catalog.pg_proc p WHERE p.oid >= 16384 AND (p.prosrc = 'set_config_by_name'
 		OR p.oid IN (SELECT aggfnoid::pg_catalog.oid FROM pg_catalog.pg_aggregate WHERE 2078 IN (aggtransfn::pg_catalog.oid, aggfinalfn::pg_catalog.oid)))
 	UNION ALL SELECT 'executes', ` + routine + `, pg_catalog.concat((` + textArguments + `), ';', p.prosrc), '' FROM ` + userRoutines + `
-		WHERE l.lanname = 'plpgsql' AND p.pronargs > 0 AND pg_catalog.strpos(pg_catalog.lower(p.prosrc), 'execute') > 0
+		WHERE l.lanname = 'plpgsql' AND p.pronargs > 0 AND pg_catalog.strpos(pg_catalog.lower(p.prosrc COLLATE pg_catalog."C"), 'execute') > 0
 	UNION ALL SELECT 'compiled', ` + routine + `, '', '' FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oid = p.prolang AND l.lanname IN ('c', 'internal')
 		WHERE p.provolatile = 'v' AND p.prokind <> 'a' AND ` + notOwn + `
 		AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_extension e ON e.oid = d.refobjid

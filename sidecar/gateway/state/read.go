@@ -53,7 +53,7 @@ SELECT CASE name WHEN 'client_encoding' THEN 2 ELSE 3 END, 'setting', name, pg_c
 UNION ALL
 SELECT 4, CASE WHEN value IS NULL THEN 'unset' ELSE 'setting' END, name, value, '' FROM (
 	SELECT name, pg_catalog.current_setting(name, true) AS value FROM pg_catalog.unnest($1::pg_catalog.text[]) name
-		WHERE pg_catalog.lower(name) NOT IN (SELECT pg_catalog.lower(s.name) FROM pg_catalog.pg_settings s)) s
+		WHERE pg_catalog.lower(name COLLATE pg_catalog."C") NOT IN (SELECT pg_catalog.lower(s.name COLLATE pg_catalog."C") FROM pg_catalog.pg_settings s)) s
 UNION ALL
 SELECT 4, 'defaults', (` + roleDefaults + `), '', ''
 UNION ALL

@@ -28,7 +28,7 @@ const (
 
 // askEmpty returns those of the custom settings in $1 that are empty.
 const askEmpty = `SELECT n FROM pg_catalog.unnest($1::pg_catalog.text[]) n WHERE CASE WHEN pg_catalog.current_setting(n, true) = ''
-	THEN n NOT IN (SELECT pg_catalog.lower(name) FROM pg_catalog.pg_settings) END`
+	THEN n NOT IN (SELECT pg_catalog.lower(name COLLATE pg_catalog."C") FROM pg_catalog.pg_settings) END`
 
 // Left reports whether an idle session may have such a setting.
 func (t *Traces) Left(conn net.Conn, used *tracker.Usage) bool {

@@ -174,7 +174,7 @@ func (db *Server) readWaits(ctx context.Context, conn *pgx.Conn) error {
 	if !wanted {
 		return nil
 	}
-	rows, err := conn.Query(ctx, `SELECT pid::int8, application_name, lower(coalesce(wait_event_type, '')), lower(coalesce(wait_event, '')),
+	rows, err := conn.Query(ctx, `SELECT pid::int8, application_name, lower(coalesce(wait_event_type, '') COLLATE "C"), lower(coalesce(wait_event, '') COLLATE "C"),
 			(SELECT EXISTS (SELECT FROM pg_lock_status() WHERE NOT granted AND locktype = 'relation' AND database = 0))
 		FROM pg_stat_get_activity(NULL) WHERE split_part(application_name, ' ', 1) = $1`, db.app)
 	if err != nil {

@@ -124,7 +124,7 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 func roleDefault(name string) string {
 	return `coalesce((SELECT substr(c, strpos(c, '=') + 1) FROM pg_db_role_setting s, unnest(s.setconfig) c
 		WHERE s.setrole IN (0, r.oid) AND s.setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = $4))
-		AND lower(split_part(c, '=', 1)) = ` + name + ` ORDER BY s.setrole = 0, s.setdatabase = 0 LIMIT 1), '')`
+		AND lower(split_part(c, '=', 1) COLLATE "C") = ` + name + ` ORDER BY s.setrole = 0, s.setdatabase = 0 LIMIT 1), '')`
 }
 
 // SettingsOf returns the values of some settings with which a role's sessions with the
