@@ -1,6 +1,6 @@
 # Every target runs from a clean checkout; tools are pinned in go.mod (go tool).
 .DEFAULT_GOAL := build
-.PHONY: help recovery setup build install package image test-package test-machines test-chart test-kubernetes test-alerts demo demo-down cost bench bench-failover bench-consensus bench-replay bench-jobs bench-backup bench-gateway bench-member bench-tpcc bench-slots report versions test-unit test test-long test-generated test-release test-versions test-clients test-pools test-applications lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
+.PHONY: help recovery setup build install package image test-package test-machines test-chart test-kubernetes test-alerts demo demo-down cost bench bench-failover bench-consensus bench-replay bench-jobs bench-backup bench-gateway bench-member bench-tpcc bench-slots report versions test-unit test-changed test test-long test-generated test-release test-versions test-clients test-pools test-applications lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
 
 help: ## list the targets
 	@awk -F ':.* ## ' '/^[a-z-]+:.* ## / { printf "%-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)

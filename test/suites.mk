@@ -5,7 +5,7 @@
 PACKAGES = $(patsubst quorate/%,./%,$(shell go list ./...))
 # make test runs these in full: units that have nothing to leave out, tests of single servers, and clusters.
 WHOLE_UNITS := ./deploy/sandbox/ports ./deploy/sandbox/relay ./paxosgroup/peer ./paxosgroup/slotlog/simdisk ./replication/entry ./replication/pgversion ./replication/sqltext \
-	./tick ./tracing/recent $(addprefix ./test/,cost eventually imports licences markdown overlay rules sqlmap) \
+	./tick ./tracing/recent $(addprefix ./test/,cost eventually imports licences markdown overlay rules spelling sqlmap) \
 	$(addprefix ./sidecar/host/,config cputuning credentials fdstore socket sparememory) $(addprefix ./sidecar/postgres/,activity pgwire) \
 	$(addprefix ./sidecar/status/,admin admin/adminserver diagnosis fanout health history machine replaystop site) \
 	./sidecar/cluster $(addprefix ./sidecar/cluster/,ledger neighbours placement role) $(addprefix ./sidecar/shard/,durablelog monitor pacing seeding shardlog verdict) \
@@ -13,6 +13,8 @@ WHOLE_UNITS := ./deploy/sandbox/ports ./deploy/sandbox/relay ./paxosgroup/peer .
 	$(addprefix ./sidecar/operator/,console control diagnoser recovery recovery/merge) $(addprefix ./sidecar/gateway/,flow lookup routing)
 ONE_SERVER := ./replication/capture ./sidecar/gateway
 CORE := ./test/core
+# Their units check that the deliberate bugs still fit the sources.
+MUTANTS := $(addprefix ./test/,chaos decoding differential parity sim/mutants)
 # Every test of these needs a server. make test-long runs them, and make test does not link them only to skip them.
 NO_UNITS := $(addprefix ./replication/,asowner typinput verify xid) $(addprefix ./sidecar/,gateway/state shard/restore/undo region/xidfloor) \
 	$(addprefix ./test/,applications clients instances sqlcheck typenumbers)
@@ -51,13 +53,21 @@ export PATH := $(QUORATE_POSTGRES_BIN):$(PATH)
 endif
 
 # $(call steps,ARGUMENTS) runs steps by a further make, prints the slowest tests, and ends as that make did.
+# $(call steps,ARGUMENTS,totals) prints only the failures and one line of counts.
 steps = rm -rf bin/results/$@ && $(MAKE) --no-print-directory RESULTS=bin/results/$@ $(1); \
-	status=$$?; bin/report summary bin/results/$@/*.json; exit $$status
+	status=$$?; bin/report $(or $(2),summary) bin/results/$@/*.json; exit $$status
 # A step keeps go test's events in a file of its name. -count=1, because go's cache of results knows nothing of the
 # servers and programs that tests start. -vet=off, because make lint runs all of vet.
 RESULTS := bin/results
 STEP = bin/report run $(RESULTS)/$@.json
-GO_TEST = $(STEP) go test -json -count=1 -vet=off
+GO_TEST = $(STEP) go test -json -count=1 -vet=off -exec "'$(CURDIR)/bin/report' measure"
+# Units start no server, so Go's cache may answer for them, except in CI. The checks in test/ read files that it does not know.
+CACHED_TEST = $(if $(CI),$(GO_TEST),$(STEP) go test -json -vet=off)
+# On PostgreSQL 15, a command that begins with this has worn servers instead of new ones: see docs/internals/verification.md.
+# WEAR chooses when their counters wrap.
+WEAR ?= 1
+WORN = QUORATE_WORN=$(if $(filter 15.%,$(shell bin/report versions)),$(WEAR))
+OTHERS_WORN := ./snapshot ./test/chaos
 # $(call have_run,A|B) fails unless TestA and TestB have run in this step: go test succeeds if a name matches nothing.
 have_run = for name in $(subst |, ,$(1)); do \
 	grep -qF "\"Test\":\"Test$$name\"" $(RESULTS)/$@.json || { echo "Test$$name has not run" >&2; exit 1; }; done
@@ -77,26 +87,37 @@ step-cached-units:
 	@$(STEP) go test -json -short -timeout 5m ./...
 
 test: versions build ## units, single servers and four clusters, within five minutes
-	+@$(call steps,-j1 step-short-units step-whole-units step-one-server step-core)
-	@echo "passed; make test-long, make test-generated and make test-release run the other tests"
+	+@$(call steps,-j1 step-short-units step-whole-units step-sources step-mutants-fit step-one-server step-core,totals)
+
+# By default the last five commits count, beside what is not committed.
+SINCE ?= HEAD~5
+test-changed: versions build ## the tests that the changes since the commit SINCE reach
+	+@$(call steps,step-changed)
+
+step-changed:
+	@test/changed.sh $(RESULTS) '$(SINCE)'
 
 step-short-units:
-	@$(GO_TEST) -timeout 5m -short -skip '$(SLOW_UNITS)' $(filter-out $(NO_UNITS),$(SHORT_UNITS))
+	@$(CACHED_TEST) -timeout 5m -short -skip '$(SLOW_UNITS)' $(filter-out $(NO_UNITS) $(MUTANTS),$(SHORT_UNITS))
 step-whole-units:
-	@$(GO_TEST) -timeout 5m $(WHOLE_UNITS)
+	@$(CACHED_TEST) -timeout 5m $(filter-out ./test/%,$(WHOLE_UNITS))
+step-sources:
+	@$(GO_TEST) -timeout 5m $(filter ./test/%,$(WHOLE_UNITS))
+step-mutants-fit:
+	@$(GO_TEST) -timeout 5m -short $(MUTANTS)
 step-one-server:
 	@$(MAKE) --no-print-directory -j2 step-whole-servers step-samples
 step-samples:
-	@$(GO_TEST) -timeout 10m -p 1 -run '^Test($(CATALOG_SAMPLE)|$(REPLAY_SAMPLE))$$' $(SAMPLED)
+	@$(WORN) $(GO_TEST) -timeout 10m -p 1 -run '^Test($(CATALOG_SAMPLE)|$(REPLAY_SAMPLE))$$' $(SAMPLED)
 	@$(call have_run,$(CATALOG_SAMPLE)|$(REPLAY_SAMPLE))
 step-whole-servers:
 	@$(GO_TEST) -timeout 10m -skip '$(SLOW_ONE_SERVER)' $(ONE_SERVER)
 step-core:
-	@$(GO_TEST) -timeout 10m -parallel 2 $(CORE)
+	@$(WORN) $(GO_TEST) -timeout 10m -parallel 2 $(CORE)
 
 # Three lanes, because clusters spend much of their time waiting for leases and timeouts. step-cluster runs two
 # clusters at a time and step-others one; the steps that start none take turns in the third lane. LONG_STEPS chooses some.
-LONG_STEPS = cluster others sampled slow-one-server raft short-tools $(if $(AFTER_CLUSTERS),after-clusters)
+LONG_STEPS = cluster others others-worn sampled slow-one-server raft short-tools $(if $(AFTER_CLUSTERS),after-clusters)
 test-long: versions build ## the other tests that need no foreign program, and upgrades from the oldest and the newest release
 	@deploy/setup.sh plpgsql_check
 	@deploy/setup.sh iproute2
@@ -108,11 +129,13 @@ test-long: versions build ## the other tests that need no foreign program, and u
 step-cluster:
 	@$(GO_TEST) -timeout $(if $(OTHER_CLUSTERS),70m,2h) -parallel 2 -skip '$(HEAVY_CLUSTERS)$(if $(OTHER_CLUSTERS),|$(OTHER_CLUSTERS))' ./test/cluster
 step-others:
-	@$(GO_TEST) -timeout 40m -p 1 -parallel 1 $(filter-out ./test/cluster $(SAMPLED) $(AFTER_CLUSTERS),$(LONG))
+	@$(GO_TEST) -timeout 40m -p 1 -parallel 1 $(filter-out ./test/cluster $(SAMPLED) $(AFTER_CLUSTERS) $(OTHERS_WORN),$(LONG))
+step-others-worn: step-others
+	@$(WORN) $(GO_TEST) -timeout 40m -p 1 -parallel 1 $(OTHERS_WORN)
 step-after-clusters: step-cluster
 	@$(GO_TEST) -timeout 40m -p 1 -parallel 1 $(AFTER_CLUSTERS)
 step-sampled:
-	@$(GO_TEST) -timeout 45m -p 1 $(if $(OTHER_SAMPLED),-skip '$(OTHER_SAMPLED)') $(SAMPLED)
+	@$(WORN) $(GO_TEST) -timeout 45m -p 1 $(if $(OTHER_SAMPLED),-skip '$(OTHER_SAMPLED)') $(SAMPLED)
 step-slow-one-server:
 	@$(GO_TEST) -timeout 15m -p 1 -run '$(SLOW_ONE_SERVER)' $(ONE_SERVER)
 step-raft:
@@ -127,13 +150,13 @@ step-short-consensus:
 	@$(GO_TEST) -timeout 10m -short -run '^Test($(SLOW_CONSENSUS))$$' ./paxosgroup ./paxosgroup/slotlog
 	@$(call have_run,$(SLOW_CONSENSUS))
 step-short-differential:
-	@$(GO_TEST) -timeout 20m ./test/differential
+	@$(WORN) $(GO_TEST) -timeout 20m ./test/differential
 step-short-values:
-	@$(GO_TEST) -timeout 20m ./test/values
+	@$(WORN) $(GO_TEST) -timeout 20m ./test/values
 step-short-parity:
-	@$(GO_TEST) -timeout 10m ./test/parity
+	@$(WORN) $(GO_TEST) -timeout 10m ./test/parity
 step-short-decoding:
-	@$(GO_TEST) -timeout 15m -run '^TestDecoding$$' ./test/decoding
+	@$(WORN) $(GO_TEST) -timeout 15m -run '^TestDecoding$$' ./test/decoding
 	@$(call have_run,Decoding)
 
 # WITHOUT names steps to leave out.

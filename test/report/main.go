@@ -2,12 +2,16 @@
 // a person needs of them.
 //
 //	report run FILE COMMAND [ARGUMENT…]
+//	report measure PROGRAM [ARGUMENT…]
 //	report summary FILE…
+//	report totals FILE…
 //	report versions
 //
 // run prints one line for each package and the whole output of each failed test, as they come,
-// and ends with the command's exit code. summary prints the ten slowest tests, the tests that
-// were skipped with a reason that begins with "NOT RUN", and those that failed. versions prints
+// and ends with the command's exit code. measure is for go test -exec, and adds the processor time
+// to a package's line. summary prints the ten slowest tests, the tests that were skipped with a
+// reason that begins with "NOT RUN", those that failed, and how many have passed, failed and been
+// skipped. totals prints only the last two. versions prints
 // the versions of Go and of the PostgreSQL that the tests would start.
 package main
 
@@ -27,12 +31,14 @@ func main() {
 	switch args := os.Args[1:]; {
 	case len(args) >= 3 && args[0] == "run":
 		err = run(os.Stdout, args[1], args[2:])
-	case len(args) >= 2 && args[0] == "summary":
-		err = summarize(os.Stdout, args[1:])
+	case len(args) >= 2 && args[0] == "measure":
+		err = measure(os.Stdout, args[1:])
+	case len(args) >= 2 && (args[0] == "summary" || args[0] == "totals"):
+		err = summarize(os.Stdout, args[1:], args[0] == "summary")
 	case len(args) == 1 && args[0] == "versions":
 		err = printVersions(os.Stdout)
 	default:
-		fmt.Fprintln(os.Stderr, "usage: report run FILE COMMAND [ARGUMENT…]\n       report summary FILE…\n       report versions")
+		fmt.Fprintln(os.Stderr, "usage: report run FILE COMMAND [ARGUMENT…]\n       report measure PROGRAM [ARGUMENT…]\n       report summary|totals FILE…\n       report versions")
 		os.Exit(2)
 	}
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() > 0 {

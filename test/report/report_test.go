@@ -22,6 +22,7 @@ const sample = `{"Action":"output","Package":"a","Test":"TestGood","Output":"===
 {"Action":"skip","Package":"a","Test":"TestShort"}
 {"Action":"output","Package":"b","Test":"TestBad","Output":"    b_test.go:1: got 1, "}
 {"Action":"output","Package":"a","Output":"PASS\n"}
+{"Action":"output","Package":"a","Output":"processor time: 1.500000 s\n"}
 {"Action":"output","Package":"a","Output":"ok  \ta\t2.5s\n"}
 {"Action":"pass","Package":"a","Elapsed":2.5}
 {"Action":"output","Package":"b","Test":"TestBad","Output":"want 2\n"}
@@ -45,7 +46,7 @@ func write(t *testing.T, name, text string) (path string) {
 }
 
 func TestRun(t *testing.T) {
-	const want = "ok  \ta\t2.5s\n" +
+	const want = "ok  \ta\t2.5s\t1.5s of processor time\n" +
 		"--- FAIL: TestBad (7.00s) in b\n    b_test.go:1: got 1, want 2\n" +
 		"=== NAME  TestHangs\npanic: test timed out after 1m0s\nFAIL\tb\t60s\n" +
 		"c.go:1: undefined: x\na line that is no event\n" +
@@ -75,9 +76,17 @@ func TestSummary(t *testing.T) {
 	for n := range 8 {
 		want += fmt.Sprintf("     0.1s  q Test%d\n", n)
 	}
-	want += "NOT RUN a TestTool (units): npm is missing\nFAILED b TestBad (units)\nFAILED b (units)\n"
+	want += "NOT RUN a TestTool (units): npm is missing\nFAILED b TestBad (units)\nFAILED b (units)\n21 passed, 1 failed, 2 skipped\n"
 	var out strings.Builder
-	if err := summarize(&out, []string{write(t, "quick.json", quick.String()), write(t, "units.json", sample)}); err != nil || out.String() != want {
+	if err := summarize(&out, []string{write(t, "quick.json", quick.String()), write(t, "units.json", sample)}, true); err != nil || out.String() != want {
 		t.Errorf("printed:\n%s\nwant:\n%s\n%v", &out, want, err)
+	}
+}
+
+func TestMeasureKeepsTheExitCode(t *testing.T) {
+	var out strings.Builder
+	exit, failed := errors.AsType[*exec.ExitError](measure(&out, []string{"sh", "-c", "exit 3"}))
+	if _, measured := processorSeconds(out.String()); !measured || !failed || exit.ExitCode() != 3 {
+		t.Errorf("printed %q, and ended with %v", &out, exit)
 	}
 }
