@@ -43,7 +43,7 @@ func (p *pair) writeGenerated(random *rand.Rand, transactions int) {
 				"INSERT INTO t (id, v, n) SELECT i, repeat('(\"a\\', CASE i % 5 WHEN 0 THEN 900 ELSE 1 END), 0 FROM " + absent,
 				"INSERT INTO t (id, v, n) SELECT i, 'b', 0 FROM " + absent,
 				"UPDATE t SET n = n + 1 WHERE " + some, "UPDATE t SET v = v WHERE " + some, "UPDATE t SET v = md5(v), n = 1 WHERE " + some,
-				"UPDATE t SET id = -id - 100 * pg_current_xact_id()::text::int % 1000000 WHERE " + some + " AND -id - 100 * pg_current_xact_id()::text::int % 1000000 NOT IN (SELECT id FROM t)",
+				"UPDATE t SET id = -id - 100 * pg_current_xact_id()::text::bigint % 1000000 WHERE " + some + " AND -id - 100 * pg_current_xact_id()::text::bigint % 1000000 NOT IN (SELECT id FROM t)",
 				"DELETE FROM t WHERE " + some, "INSERT INTO other VALUES (1)",
 				"SAVEPOINT a; UPDATE t SET v = 'undone' WHERE " + some + "; ROLLBACK TO a",
 				fmt.Sprintf("DO $$ BEGIN FOR i IN 1..3 LOOP BEGIN UPDATE t SET v = left(v, 5) || i WHERE id = %d + i %% 2; EXCEPTION WHEN no_data_found THEN END; END LOOP; END $$", from),

@@ -226,10 +226,11 @@ func (p *pair) apply(s *Session, batch []Transaction) {
 	}
 }
 
-// contents are a table's rows as text, sorted.
+// contents are a table's rows as text, sorted. Their times are in UTC, whatever the session's zone is.
 func contents(t testing.TB, conn *pgx.Conn, table string) []string {
 	t.Helper()
-	rows, err := conn.Query(context.Background(), fmt.Sprintf(`SELECT whole_::text FROM %s whole_ ORDER BY whole_::text COLLATE "C"`, table))
+	rows, err := conn.Query(context.Background(), fmt.Sprintf(`SELECT whole_::text FROM %s whole_
+		WHERE (SELECT set_config('TimeZone', 'UTC', true)) IS NOT NULL ORDER BY whole_::text COLLATE "C"`, table))
 	if err != nil {
 		t.Fatal(err)
 	}
