@@ -16,6 +16,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/globals"
 	"quorate/replication/ownname"
+	"quorate/replication/partitionkey"
 	"quorate/replication/pgversion"
 	"quorate/replication/sqlnotice"
 )
@@ -355,7 +356,7 @@ func replaceObjects(ctx context.Context, tx pgx.Tx) error {
 			return err
 		}
 		texts[i] = strings.Replace(FillLevels(sqlnotice.Fill(string(b))), "/* globals.Query */", globals.Query, 1)
-		texts[i] = pgversion.FillLists(ownNames.Replace(texts[i]))
+		texts[i] = partitionkey.Fill(pgversion.FillLists(ownNames.Replace(texts[i])))
 		digest.Write([]byte(texts[i]))
 	}
 	want := hex.EncodeToString(digest.Sum(nil))

@@ -214,6 +214,28 @@ func TestPartitionsByTheHashOfAnEnum(t *testing.T) {
 	run("ALTER TABLE t DETACH PARTITION h", "DROP TABLE h")
 }
 
+// TestOtherKeysThatDependOnOIDs: a follower finds each row in the partition where its own hash looks for it.
+func TestOtherKeysThatDependOnOIDs(t *testing.T) {
+	p, s := installedAt(t, catalog.LevelValues)
+	p.do(`CREATE TYPE e AS ENUM ('a', 'b', 'c', 'd', 'e', 'f', 'g', 'h'); CREATE DOMAIN d AS e; CREATE TYPE pair AS (k d, n int)`)
+	for _, label := range "abcdefgh" {
+		p.do("CREATE SEQUENCE " + string(label) + "_seq")
+	}
+	for _, tc := range []struct{ typ, key, value string }{
+		{"regclass", "k", "(x || '_seq')::regclass"}, {"pair", "k", "ROW(x, 1)::pair"}, {"d[]", "k", "ARRAY[x]"}, {"e[]", "(k[1])", "ARRAY[x]"},
+	} {
+		p.do("DROP TABLE IF EXISTS t", "CREATE TABLE t (k "+tc.typ+") PARTITION BY HASH ("+tc.key+")",
+			"CREATE TABLE t0 PARTITION OF t FOR VALUES WITH (MODULUS 2, REMAINDER 0); CREATE TABLE t1 PARTITION OF t FOR VALUES WITH (MODULUS 2, REMAINDER 1)",
+			"INSERT INTO t SELECT "+tc.value+" FROM unnest(enum_range(NULL::e)) x")
+		p.refusal("0A000", "DROP TABLE t0")
+		p.apply(s, p.transactions())
+		placed := "SELECT count(*)::int FROM public.t WHERE satisfies_hash_partition('public.t'::regclass, 2, right(tableoid::regclass::text, 1)::int, " + tc.key + ")"
+		if n := one[int](t, p.target, placed); n != 8 {
+			t.Errorf("by %s of type %s, %d of 8 rows are in the right partition", tc.key, tc.typ, n)
+		}
+	}
+}
+
 // TestEachTableHasItsOwnPath: the function of one tenant's index does not find another tenant's helper.
 func TestEachTableHasItsOwnPath(t *testing.T) {
 	p, s := installedAt(t, catalog.LevelValues)

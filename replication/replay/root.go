@@ -5,10 +5,12 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/partitionkey"
 )
 
 // loadRoot makes the rows of a partition go through the topmost table above it that is
-// partitioned by the hash of an enum. Such a hash depends on an oid that differs
+// partitioned by the hash of an enum, or by another key that depends on OIDs. These differ
 // between databases, so here the same rows belong to other partitions.
 func (t *target) loadRoot(ctx context.Context, conn *pgx.Conn) error {
 	var schema, name string
@@ -16,10 +18,8 @@ func (t *target) loadRoot(ctx context.Context, conn *pgx.Conn) error {
 		SELECT n.nspname::text, r.relname::text, (SELECT count(*) FROM pg_partition_tree(r.oid) WHERE isleaf)
 		  FROM pg_class r JOIN pg_namespace n ON n.oid = r.relnamespace
 		 WHERE r.oid = (
-		       SELECT p.relid FROM pg_partition_ancestors($1) WITH ORDINALITY p (relid, height) JOIN pg_partitioned_table h ON h.partrelid = p.relid AND h.partstrat = 'h'
-		         JOIN pg_attribute a ON a.attrelid = h.partrelid AND a.attnum = ANY (h.partattrs::int2[]) JOIN pg_type y ON y.oid = a.atttypid
-		         LEFT JOIN pg_type b ON b.oid = y.typbasetype LEFT JOIN pg_type e ON e.oid = y.typelem
-		        WHERE 'e' IN (y.typtype, b.typtype, e.typtype) ORDER BY p.height DESC LIMIT 1)`, t.oid).Scan(&schema, &name, &t.siblings)
+		       SELECT p.relid FROM pg_partition_ancestors($1) WITH ORDINALITY p (relid, height) JOIN pg_partitioned_table h ON h.partrelid = p.relid
+		        WHERE `+partitionkey.ByOID+` ORDER BY p.height DESC LIMIT 1)`, t.oid).Scan(&schema, &name, &t.siblings)
 	if err == pgx.ErrNoRows {
 		return nil
 	}
@@ -39,7 +39,7 @@ func (a *applier) emptied(targets []*target) error {
 	}
 	for _, t := range targets {
 		if t.siblings > 0 && named[t.name] != t.siblings {
-			return &ConflictError{Slot: a.slot, Table: t.shown, Want: "all partitions by the hash of an enum to be emptied together"}
+			return &ConflictError{Slot: a.slot, Table: t.shown, Want: "all partitions by a key that depends on OIDs to be emptied together"}
 		}
 	}
 	return nil

@@ -9,12 +9,15 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/catalog"
+	"quorate/replication/partitionkey"
 )
 
 // tablesQuery lists the tables whose rows are compared, with their keys.
 //
 //go:embed tables.sql
-var tablesQuery string
+var tablesFile string
+
+var tablesQuery = partitionkey.Fill(tablesFile)
 
 func allTables(ctx context.Context, conn *pgx.Conn, shard string) ([]Table, error) {
 	tables, err := listTables(ctx, conn, shard, Table{})

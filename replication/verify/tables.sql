@@ -3,21 +3,7 @@
 --
 -- A partition is a table of its own. The exception is a table that divides its rows by OIDs, as the hash of an enum does: one row lies
 -- in different partitions in two regions, so that only the whole table is equal.
-WITH RECURSIVE divider (parent, strategy, type) AS (
-    -- The type of an expression is known only by its operator class.
-    SELECT p.partrelid, p.partstrat, coalesce(a.atttypid, CASE o.opcintype WHEN 'oid'::regtype THEN 'regclass'::regtype::oid ELSE o.opcintype END)
-      FROM pg_partitioned_table p CROSS JOIN generate_series(0, p.partnatts - 1) k JOIN pg_opclass o ON o.oid = p.partclass[k]
-      LEFT JOIN pg_attribute a ON a.attrelid = p.partrelid AND a.attnum = p.partattrs[k]
-     WHERE p.partstrat <> 'l'
-    UNION
-    SELECT d.parent, d.strategy, held.type FROM divider d JOIN pg_type y ON y.oid = d.type, LATERAL (
-        SELECT y.typelem UNION ALL SELECT y.typbasetype
-        UNION ALL SELECT r.rngsubtype FROM pg_range r WHERE y.oid IN (r.rngtypid, r.rngmultitypid)
-        UNION ALL SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = y.typrelid AND a.attnum > 0) held (type)
-     WHERE held.type <> 0),
-by_oid (relation) AS (
-    SELECT d.parent FROM divider d JOIN pg_type y ON y.oid = d.type
-     WHERE y.typnamespace = 'pg_catalog'::regnamespace AND y.typname LIKE 'reg%' OR d.strategy = 'h' AND y.typtype IN ('e', 'p')),
+WITH RECURSIVE by_oid (relation) AS (SELECT h.partrelid FROM pg_partitioned_table h WHERE /* partitionkey.ByOID */),
 below (relation) AS (
     SELECT i.inhrelid FROM by_oid o JOIN pg_inherits i ON i.inhparent = o.relation
     UNION SELECT i.inhrelid FROM below b JOIN pg_inherits i ON i.inhparent = b.relation)

@@ -157,7 +157,7 @@ BEGIN
             PERFORM quorate.fit_reports(member) FROM unnest(quorate.family(relation)) member;
             PERFORM quorate.fit_reports(i.inhparent) FROM pg_inherits i WHERE i.inhrelid = relation AND NOT in_tree;
         END IF;
-        IF in_tree AND (tag <> 'ALTER TABLE' OR quorate.hashed_by_enum(relation) IS NOT NULL) AND tag <> 'CREATE INDEX' THEN
+        IF in_tree AND (tag <> 'ALTER TABLE' OR quorate.partitioned_by_oid(relation) IS NOT NULL) AND tag <> 'CREATE INDEX' THEN
             PERFORM quorate.mark_hashed(relation);
         END IF;
         IF (computed OR keyless) AND NOT temps THEN
@@ -377,7 +377,7 @@ BEGIN
         IF rewritten <> '' OR text_of ~* '\madd\M' COLLATE "C" THEN
             SELECT * INTO effects, refills FROM quorate.row_effects(caller, text_of, rewritten);
         END IF;
-        IF text_of ~* '\mattach\M' COLLATE "C" AND quorate.hashed_by_enum(tables[1]) IS NOT NULL THEN
+        IF text_of ~* '\mattach\M' COLLATE "C" AND quorate.partitioned_by_oid(tables[1]) IS NOT NULL THEN
             PERFORM quorate.admit_attached(tables[1], quorate.attached_partition(text_of, quorate.path_of(caller)));
         END IF;
         IF text_of ~* '\mvalidate\M' COLLATE "C" AND quorate.says(text_of, '\mvalidate\s+constraint\M') THEN

@@ -1,23 +1,26 @@
 -- The hash of an enum's value is that of its OID, which differs between regions. So in a table that is partitioned by such a hash,
 -- each region has the same rows in other partitions, and replay writes them through that table. A command that takes the rows
--- of one partition would take other rows elsewhere. So it is refused.
+-- of one partition would take other rows elsewhere. So it is refused. The same holds for the other keys that package partitionkey finds.
 
--- hashed_by_enum returns the topmost table that is partitioned so, among a table and its ancestors; null if there is none.
-CREATE OR REPLACE FUNCTION quorate.hashed_by_enum(relation oid) RETURNS regclass
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+-- partitioned_by_oid returns the topmost table that is partitioned so, among a table and its ancestors; null if there is none.
+CREATE OR REPLACE FUNCTION quorate.partitioned_by_oid(relation oid) RETURNS regclass
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 BEGIN
+    -- Most keys are numbers, texts or dates. Their operator classes show that, and spare the session a long plan.
+    IF NOT EXISTS (SELECT FROM pg_partition_ancestors(relation) p, LATERAL (SELECT * FROM pg_partitioned_table h WHERE h.partrelid = p.relid OFFSET 0) h, unnest(h.partclass) class
+                    WHERE (SELECT o.opcintype FROM pg_opclass o WHERE o.oid = class LIMIT 1) = ANY ('{oid,anyenum,anyarray,anyrange,anymultirange,record}'::regtype[])) THEN
+        RETURN NULL;
+    END IF;
     RETURN (SELECT p.relid FROM pg_partition_ancestors(relation) WITH ORDINALITY p (relid, height),
-                   LATERAL (SELECT * FROM pg_partitioned_table h WHERE h.partrelid = p.relid AND h.partstrat = 'h' OFFSET 0) h
-              JOIN pg_attribute a ON a.attrelid = h.partrelid AND a.attnum = ANY (h.partattrs::int2[]) JOIN pg_type y ON y.oid = a.atttypid
-              LEFT JOIN pg_type b ON b.oid = y.typbasetype LEFT JOIN pg_type e ON e.oid = y.typelem
-             WHERE 'e' IN (y.typtype, b.typtype, e.typtype) AND pg_relation_is_publishable(p.relid) ORDER BY p.height DESC LIMIT 1);
+                   LATERAL (SELECT * FROM pg_partitioned_table h WHERE h.partrelid = p.relid OFFSET 0) h
+             WHERE /* partitionkey.ByOID */ AND pg_relation_is_publishable(p.relid) ORDER BY p.height DESC LIMIT 1);
 END $$;
 
 CREATE OR REPLACE FUNCTION quorate.refuse_hashed(command text, hashed regclass) RETURNS void
 LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF NOT quorate.is_replay() THEN
-        RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate %s for a part of table %s, which is partitioned by the hash of an enum', command, hashed),
+        RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate %s for a part of table %s, whose partition key depends on OIDs, as the hash of an enum does', command, hashed),
             DETAIL = 'Each region has other rows in such a partition.',
             HINT = 'Run the command on the whole table, delete rows by their values, or copy them into a new table.';
     END IF;
@@ -27,7 +30,7 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate_fence.hashed_partition() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    hashed CONSTANT regclass := quorate.hashed_by_enum(TG_RELID);
+    hashed CONSTANT regclass := quorate.partitioned_by_oid(TG_RELID);
 BEGIN
     IF EXISTS (SELECT FROM pg_partition_tree(hashed) t WHERE t.isleaf
                   AND (pg_relation_size(t.relid) > 0 OR NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = t.relid AND quorate.is_own(c.xmin)))) THEN
@@ -42,7 +45,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     leaf record;
 BEGIN
-    FOR leaf IN SELECT m.member, ('quorate_hashed_' || h.hashed::oid)::name AS name FROM unnest(quorate.family(relation)) m (member), quorate.hashed_by_enum(m.member) h (hashed)
+    FOR leaf IN SELECT m.member, ('quorate_hashed_' || h.hashed::oid)::name AS name FROM unnest(quorate.family(relation)) m (member), quorate.partitioned_by_oid(m.member) h (hashed)
                  WHERE h.hashed IS NOT NULL AND EXISTS (SELECT FROM pg_class c WHERE c.oid = m.member AND c.relkind = 'r') LOOP
         IF NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = leaf.member AND t.tgname = leaf.name) THEN
             PERFORM quorate.add_trigger(leaf.member, leaf.name, 'quorate_fence.hashed_partition()'::regprocedure, 32, 'A');
@@ -58,15 +61,15 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.mark_all_hashed() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    PERFORM quorate.mark_hashed(h.partrelid) FROM pg_partitioned_table h WHERE h.partstrat = 'h' AND quorate.hashed_by_enum(h.partrelid) = h.partrelid;
+    PERFORM quorate.mark_hashed(h.partrelid) FROM pg_partitioned_table h WHERE h.partstrat <> 'l' AND quorate.partitioned_by_oid(h.partrelid) = h.partrelid;
 END $$;
 
 -- admit_attached runs after ATTACH PARTITION. The rows that such a partition brings belong elsewhere in other regions.
 CREATE OR REPLACE FUNCTION quorate.admit_attached(parent oid, attached oid) RETURNS void
 LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF quorate.hashed_by_enum(parent) IS NOT NULL AND EXISTS (SELECT FROM unnest(quorate.family(attached)) member WHERE pg_relation_size(member) > 0) THEN
-        PERFORM quorate.refuse_hashed('ATTACH PARTITION with rows', quorate.hashed_by_enum(parent));
+    IF quorate.partitioned_by_oid(parent) IS NOT NULL AND EXISTS (SELECT FROM unnest(quorate.family(attached)) member WHERE pg_relation_size(member) > 0) THEN
+        PERFORM quorate.refuse_hashed('ATTACH PARTITION with rows', quorate.partitioned_by_oid(parent));
     END IF;
 END $$;
 
@@ -74,6 +77,6 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.refuse_dropped_hashed() RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
-    PERFORM quorate.refuse_hashed('DROP', quorate.hashed_by_enum(substring(d.address_names[3] FROM '^quorate_hashed_(\d{1,10})$')::oid))
+    PERFORM quorate.refuse_hashed('DROP', quorate.partitioned_by_oid(substring(d.address_names[3] FROM '^quorate_hashed_(\d{1,10})$')::oid))
        FROM pg_event_trigger_dropped_objects() d WHERE d.object_type = 'trigger' AND d.address_names[3] LIKE 'quorate\_hashed\_%';
 END $$;

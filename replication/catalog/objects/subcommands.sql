@@ -77,7 +77,7 @@ BEGIN
                       AND has_table_privilege(c.oid, 'UPDATE, DELETE, TRUNCATE')) THEN
         RETURN;
     ELSIF found.subcommand LIKE 'detach %' THEN
-        PERFORM quorate.refuse_hashed('DETACH PARTITION', quorate.hashed_by_enum(relation));
+        PERFORM quorate.refuse_hashed('DETACH PARTITION', quorate.partitioned_by_oid(relation));
         RETURN;
     END IF;
     EXECUTE format('LOCK TABLE ONLY %s IN ACCESS EXCLUSIVE MODE', relation);

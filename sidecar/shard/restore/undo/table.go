@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/partitionkey"
 	"quorate/replication/pgsession"
 )
 
@@ -43,15 +44,14 @@ func (t *table) describe(ctx context.Context, conn *pgx.Conn) error {
 		t.name).Scan(&t.shown, &t.columns, &t.sameKey, &t.keyColumns, &t.keyOperators, &t.pairBy)
 }
 
-// checkPartitioning refuses a partition by the hash of an enum. That hash differs between databases,
+// checkPartitioning refuses a partition by a key that depends on OIDs. These differ between databases,
 // so the rows that the log names under this table are in other partitions here.
 func (t *table) checkPartitioning(ctx context.Context, conn *pgx.Conn) error {
 	var differs bool
-	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_partition_ancestors($1::text::regclass) p JOIN pg_partitioned_table h ON h.partrelid = p.relid AND h.partstrat = 'h'
-		JOIN pg_attribute a ON a.attrelid = h.partrelid AND a.attnum = ANY (h.partattrs::int2[]) JOIN pg_type y ON y.oid = a.atttypid
-		JOIN pg_type e ON e.oid IN (y.oid, y.typbasetype, y.typelem) AND e.typtype = 'e')`, t.name).Scan(&differs)
+	err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_partition_ancestors($1::text::regclass) p JOIN pg_partitioned_table h ON h.partrelid = p.relid
+		WHERE `+partitionkey.ByOID+`)`, t.name).Scan(&differs)
 	if err == nil && differs {
-		err = errors.New("it is a partition by the hash of an enum, which holds other rows in each database. To get back what was there, use quorate restore --before --table")
+		err = errors.New("it is a partition by the hash of an enum or by other OIDs, which holds other rows in each database. To get back what was there, use quorate restore --before --table")
 	}
 	return err
 }
