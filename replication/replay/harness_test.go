@@ -75,7 +75,7 @@ func pairOfTemplates(t testing.TB, s *postgres.Server, ofSource, ofTarget string
 	for name, value := range sqltext.TextFormSettings() {
 		set := fmt.Sprintf("SET %s = '%s'", name, value)
 		postgrestest.Exec(t, p.capture, set)
-		if name != "search_path" {
+		if name != "search_path" && name != "TimeZone" { // Clients keep the server's zone, which replay does not have.
 			postgrestest.Exec(t, p.source, set)
 			postgrestest.Exec(t, p.target, set)
 		}
@@ -226,11 +226,10 @@ func (p *pair) apply(s *Session, batch []Transaction) {
 	}
 }
 
-// contents are a table's rows as text, sorted. Their times are in UTC, whatever the session's zone is.
+// contents are a table's rows as text, sorted.
 func contents(t testing.TB, conn *pgx.Conn, table string) []string {
 	t.Helper()
-	rows, err := conn.Query(context.Background(), fmt.Sprintf(`SELECT whole_::text FROM %s whole_
-		WHERE (SELECT set_config('TimeZone', 'UTC', true)) IS NOT NULL ORDER BY whole_::text COLLATE "C"`, table))
+	rows, err := conn.Query(context.Background(), fmt.Sprintf(`SELECT whole_::text FROM %s whole_ ORDER BY whole_::text COLLATE "C"`, table))
 	if err != nil {
 		t.Fatal(err)
 	}

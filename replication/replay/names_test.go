@@ -92,7 +92,7 @@ func TestFunctionsSeeTheWritersSettings(t *testing.T) {
 	write("2")
 	p.do(`BEGIN; SET LOCAL TimeZone = 'America/New_York'; INSERT INTO booking VALUES (3, '2025-01-01 03:00+00'); SAVEPOINT a; SET LOCAL TimeZone = 'UTC'; INSERT INTO booking VALUES (4, '2025-01-01 03:00+00');
 		ROLLBACK TO a; INSERT INTO booking VALUES (4, '2025-01-01 03:00+00'); ALTER TABLE booking ADD n int; INSERT INTO booking (id, at) VALUES (5, '2025-01-01 03:00+00'); COMMIT`)
-	p.do(`SET TimeZone = 'UTC'`, `SET DateStyle = 'ISO, MDY'`, `SET IntervalStyle = 'postgres'`, `SET extra_float_digits = 3`, `SET bytea_output = hex`)
+	p.do(`RESET TimeZone`, `SET DateStyle = 'ISO, MDY'`, `SET IntervalStyle = 'postgres'`, `SET extra_float_digits = 3`, `SET bytea_output = hex`)
 	write("6")
 	p.apply(s, p.transactions())
 	p.same("plain", "booking", "builtin", "part")

@@ -23,7 +23,7 @@ import (
 func TestEverySettingOfTextIsPinned(t *testing.T) {
 	conn := postgrestest.Connect(t, shared.Server(t), "postgres")
 	rows, err := conn.Query(t.Context(), `SELECT name FROM pg_settings WHERE context IN ('user', 'superuser')
-		AND (category LIKE '%Locale and Formatting' OR category LIKE 'Version and Platform%' OR name ~ '^(xml|bytea|date|interval|extra_float)')`)
+		AND (category IN (SELECT category FROM pg_settings WHERE name IN ('DateStyle', 'array_nulls', 'transform_null_equals')) OR name ~ '^(xml|bytea|date|interval|extra_float)')`)
 	if err != nil {
 		t.Fatal(err)
 	}
