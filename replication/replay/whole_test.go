@@ -215,8 +215,8 @@ func TestOddTablesWithoutKey(t *testing.T) {
 		p.apply(s, batch)
 	}
 	p.same(tables...)
-	if retries := s.Stats().Retries; retries != 0 {
-		t.Errorf("%d batches were repeated", retries)
+	if retries := s.Stats().Retries; retries != 1 || len(s.fallbacks.numbers) != 1 {
+		t.Errorf("%d batches were repeated, want only the first that changes the identity column", retries)
 	}
 }
 

@@ -191,7 +191,7 @@ func mindsWhatIsLeftOut(t *testing.T, r restoring) {
 func goesOnFromTheNextImage(t *testing.T, r restoring) {
 	leader := r.Leader()
 	r.Exec(leader, `CREATE FUNCTION picky() RETURNS int STABLE LANGUAGE sql AS $$ SELECT 1 / (current_database() !~ 'restore')::int $$`,
-		"CREATE TABLE fussy AS SELECT 1 AS n", "ALTER TABLE fussy ADD m int DEFAULT picky()")
+		"CREATE TABLE fussy AS SELECT 0 AS m", "SET quorate.compute_rewrites = on", "ALTER TABLE fussy ALTER m TYPE int USING picky()")
 	r.Backup(false)
 	r.wantRefusal(4, "choose a target after the next image", r.spare.DSN("refused"), "--latest")
 	r.Backup(true)
