@@ -35,6 +35,7 @@ func reload(ctx context.Context, conn *pgx.Conn) error {
 		}
 		switch {
 		case !now.Equal(before): // It is earlier if the server's clock was set back since the last reload.
+			conn.PgConn().CustomData()[loadedKey] = now
 			return nil
 		case late > reloadWithin:
 			return fmt.Errorf("%w within %v: see PostgreSQL's log", ErrNotReloaded, reloadWithin)
@@ -65,19 +66,24 @@ func checkLoadable(ctx context.Context, conn *pgx.Conn) error {
 }
 
 // unloadedFiles selects the files that were changed after the server loaded them. A time in the future says nothing.
+// It takes the time of the inode, because rsync and package managers give a new file an old time of modification.
 // The sidecar writes postgresql.auto.conf too, so that file counts only if it has another value than the server.
-const unloadedFiles = `WITH entries AS MATERIALIZED (SELECT sourcefile, lower(name) AS name, lower(setting) AS setting, sourcefile LIKE '%/postgresql.auto.conf' AS auto FROM pg_file_settings),
+const unloadedFiles = `WITH entries AS MATERIALIZED (SELECT sourcefile, lower(name COLLATE "C") AS name, lower(setting COLLATE "C") AS setting, sourcefile LIKE '%/postgresql.auto.conf' AS auto FROM pg_file_settings),
 	files (path) AS (SELECT unnest(ARRAY[current_setting('config_file'), current_setting('hba_file'), current_setting('ident_file')])
 		UNION SELECT sourcefile FROM entries e WHERE NOT auto OR e.name NOT IN ('default_transaction_read_only', 'synchronous_standby_names')
-			AND e.setting IS DISTINCT FROM lower(current_setting(e.name, true)))
-	SELECT ARRAY(SELECT path FROM files, pg_stat_file(path, true) f WHERE f.modification > least(pg_conf_load_time(), $1::timestamptz) AND f.modification <= clock_timestamp() ORDER BY path)`
+			AND e.setting IS DISTINCT FROM lower(current_setting(e.name, true) COLLATE "C"))
+	SELECT ARRAY(SELECT path FROM files, pg_stat_file(path, true) f WHERE f.change > least(pg_conf_load_time(), $1::timestamptz) AND f.change <= clock_timestamp() ORDER BY path)`
 
 // loadedKey names, in the custom data of a connection, what NoteLoaded was told.
 const loadedKey = "quorate configuration loaded"
 
 // NoteLoaded tells UnloadedFiles what pg_conf_load_time has returned to a session that is never idle for long. A session
 // that was idle reloads only at its next query, and takes that for the time of the reload. A new session needs no such note.
-func NoteLoaded(conn *pgx.Conn, at time.Time) { conn.PgConn().CustomData()[loadedKey] = at }
+func NoteLoaded(conn *pgx.Conn, at time.Time) {
+	if known, _ := conn.PgConn().CustomData()[loadedKey].(time.Time); at.After(known) { // the other session may not have seen this one's reload yet
+		conn.PgConn().CustomData()[loadedKey] = at
+	}
+}
 
 // UnloadedFiles returns the server's files of settings and of access rules that have edits which are not in force.
 func UnloadedFiles(ctx context.Context, conn *pgx.Conn) (paths []string, err error) {

@@ -177,6 +177,9 @@ func Check(ctx context.Context, conn *pgx.Conn, o CheckOptions) (ServerInfo, []P
 		if err := checkEdits(ctx, conn, add); err != nil {
 			return fail("edits of the configuration", err)
 		}
+		if err := checkReadOnlyFiles(ctx, conn, add); err != nil {
+			return fail("read-only default of the server", err)
+		}
 		if err := checkTables(ctx, conn, add); err != nil {
 			return fail("tables", err)
 		}

@@ -26,9 +26,10 @@ const (
 
 // comingValues selects the errors in the files, and then the values that some settings will have. A valid value that needs
 // a restart is an error in pg_file_settings too, but reading that view sets pending_restart for it.
-var comingValues = fmt.Sprintf(`WITH files AS MATERIALIZED (SELECT lower(name) AS name, lower(setting) AS setting, seqno, sourcefile, sourceline, error FROM pg_file_settings)
+// The view does not translate its errors.
+var comingValues = fmt.Sprintf(`WITH files AS MATERIALIZED (SELECT lower(name COLLATE "C") AS name, lower(setting COLLATE "C") AS setting, seqno, sourcefile, sourceline, error FROM pg_file_settings)
 	(SELECT true, concat_ws(':', sourcefile, sourceline), concat(name || ': ', error) FROM files f
-		WHERE error IS NOT NULL AND error NOT LIKE '%%without restarting%%' AND NOT coalesce((SELECT s.pending_restart FROM pg_settings s WHERE lower(s.name) = f.name), false)
+		WHERE error IS NOT NULL AND error NOT LIKE '%%without restarting%%' AND NOT coalesce((SELECT s.pending_restart FROM pg_settings s WHERE lower(s.name COLLATE "C") = f.name), false)
 		ORDER BY seqno LIMIT %d)
 	UNION ALL SELECT false, w.name, coalesce((SELECT f.setting FROM files f WHERE f.name = w.name ORDER BY f.seqno DESC LIMIT 1), s.boot_val)
 		FROM unnest($1::text[]) w (name) JOIN pg_settings s USING (name)`, errorsMax)
@@ -75,24 +76,51 @@ func means(written, required string) bool {
 	return written == required || strings.TrimRight(written, "abcdefghijklmnopqrstuvwxyz ") == required
 }
 
-// checkEdits finds errors in the rules of access, and edits that are not loaded.
+// missingLibraries selects those that the next start would not find. A reload accepts any name. Libraries outside the server's
+// own directory are left out.
+const missingLibraries = `SELECT ARRAY(SELECT concat(f.sourcefile, ':', f.sourceline, ': shared_preload_libraries names ', library, ', which is not installed')
+	FROM (SELECT * FROM pg_file_settings WHERE lower(name COLLATE "C") = 'shared_preload_libraries' ORDER BY seqno DESC LIMIT 1) f,
+		string_to_table(f.setting, ',') item, replace(btrim(item, ' "'), '$libdir/', '') library, pg_config() directory
+	WHERE directory.name = 'PKGLIBDIR' AND f.setting <> current_setting('shared_preload_libraries') AND current_setting('dynamic_library_path') = '$libdir'
+		AND library ~ '^[^/]+$' AND NOT EXISTS (SELECT FROM pg_ls_dir(directory.setting, true, false) file WHERE file IN (library, library || '.so')))`
+
+// checkEdits finds errors in the rules of access, missing libraries, and edits that are not loaded.
 func checkEdits(ctx context.Context, conn *pgx.Conn, add addProblem) error {
 	var faults []string
 	err := conn.QueryRow(ctx, `SELECT ARRAY(SELECT concat(coalesce(to_jsonb(r)->>'file_name', current_setting('hba_file')), ':', line_number, ': ', error)
 		FROM pg_hba_file_rules r WHERE error IS NOT NULL LIMIT $1)`, errorsMax).Scan(&faults)
-	var edited []string
+	var edited, missing []string
+	if err == nil {
+		err = conn.QueryRow(ctx, missingLibraries).Scan(&missing)
+	}
 	if err == nil {
 		edited, err = catalog.UnloadedFiles(ctx, conn)
 	}
 	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.Routine != "ProcessInterrupts" && !conn.IsClosed() { // a file cannot be read
 		faults, err = append(faults, pg.Message), nil
 	}
-	for _, fault := range faults {
-		add(false, "access_rules", "the server cannot start again with its files: "+fault, "SELECT pg_reload_conf(); -- after you have corrected the file")
+	for _, fault := range slices.Concat(faults, missing) {
+		add(false, "server_files", "the server cannot start again with its files: "+fault, "SELECT pg_reload_conf(); -- after you have corrected the file")
 	}
 	if len(edited) > 0 {
 		add(false, "unloaded_edits", "the server has not loaded the last edit of "+strings.Join(edited, ", ")+
 			": a mistake there shows only at the next reload or restart, and until then a promotion ends this region's sessions", "SELECT pg_reload_conf()")
 	}
+	return err
+}
+
+// checkReadOnlyFiles finds a read-only default in the operator's files. In a follower it shows only after a promotion,
+// which takes back no more than the sidecar's own line in postgresql.auto.conf.
+func checkReadOnlyFiles(ctx context.Context, conn *pgx.Conn, add addProblem) error {
+	var place, value string
+	rows, _ := conn.Query(ctx, `SELECT concat(sourcefile, ':', sourceline), lower(setting COLLATE "C") FROM pg_file_settings
+		WHERE lower(name COLLATE "C") = $1 AND sourcefile NOT LIKE '%/postgresql.auto.conf' ORDER BY seqno DESC LIMIT 1`, readOnlyDefault) // ForEachRow returns the error.
+	_, err := pgx.ForEachRow(rows, []any{&place, &value}, func() error {
+		if means(value, "on") {
+			add(false, readOnlyDefault, fmt.Sprintf("%s is on in %s: clients cannot write, even where the region leads", readOnlyDefault, place),
+				"SELECT pg_reload_conf(); -- after you have removed the line")
+		}
+		return nil
+	})
 	return err
 }

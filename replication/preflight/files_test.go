@@ -2,6 +2,7 @@ package preflight_test
 
 import (
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -36,6 +37,33 @@ func TestCheckOfErrorsInFiles(t *testing.T) {
 		}
 		if p, named := problems["after_restart"]; named {
 			t.Errorf("%s: %+v", line, p)
+		}
+	}
+}
+
+// A reload accepts these, and they show only at the next start or promotion.
+func TestCheckOfValuesThatLoad(t *testing.T) {
+	s := postgrestest.Start(t, nil)
+	path := filepath.Join(s.DataDir(), "postgresql.conf")
+	sound, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		line, problem string
+		named         bool
+	}{
+		{"shared_preload_libraries = 'plpgsql, pg_stat_statments'", "server_files", true},
+		{`shared_preload_libraries = '"$libdir/plpgsql", pgoutput.so'`, "server_files", false},
+		{"shared_preload_libraries = ''", "server_files", false},
+		{"default_transaction_read_only = True", "default_transaction_read_only", true},
+		{"default_transaction_read_only = off", "default_transaction_read_only", false},
+	} {
+		if err := os.WriteFile(path, []byte(string(sound)+"\n"+c.line+"\n"), 0); err != nil {
+			t.Fatal(err)
+		}
+		if p, named := found(t, s)[c.problem]; named != c.named || named && !strings.Contains(p.Text, path) {
+			t.Errorf("%s: got %+v", c.line, p)
 		}
 	}
 }

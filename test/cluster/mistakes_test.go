@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -25,11 +24,13 @@ var allMistakes = flag.Bool("mistakes.all", false, "TestDormantMistakes plants e
 type mistake struct {
 	name string
 	file string // in the server's data directory, or one of the constants below
-	line string // is appended; without one, the file becomes unreadable
+	line string // is appended, or comes first in pg_hba.conf; without one, the file becomes unreadable
 	// named is in doctor's output. If it is empty, the name of the file is.
 	named string
-	// stopsSidecar says that the sidecar cannot start with it.
-	stopsSidecar bool
+	// loaded says that the server has loaded it. It is then planted in one follower, where it has no effect yet either.
+	loaded bool
+	// disables says that the region cannot start or lead with it, so that doctor's finding is all that can be asked.
+	disables bool
 }
 
 const (
@@ -38,6 +39,9 @@ const (
 	includedFile = "included.conf"
 	autoFile     = "postgresql.auto.conf"
 	rulesFile    = "pg_hba.conf"
+
+	rejectAll = "host all all all reject\nlocal all all reject"
+	rejectApp = "host app all all reject\nlocal app all reject"
 )
 
 // mistakes has one of each mechanism first.
@@ -67,8 +71,12 @@ var mistakes = []mistake{
 	{name: "an address without a mask", file: rulesFile, line: "host all all 10.0.0.1 md5", named: "cannot start again"},
 	{name: "an unknown method", file: rulesFile, line: "host all all 10.0.0.0/8 scram", named: "invalid authentication method"},
 	{name: "an unreadable pg_hba.conf", file: rulesFile},
-	{name: "a misspelt key in region.yaml", file: regionFile, line: "stall_timout: 30s", named: "stall_timout", stopsSidecar: true},
-	{name: "a tab in region.yaml", file: regionFile, line: "\tlevel: debug", named: "cannot start again", stopsSidecar: true},
+	{name: "a rule that rejects everybody", file: rulesFile, line: rejectAll},
+	{name: "a loaded rule that rejects the sidecar", file: rulesFile, line: rejectApp, named: "refuses the sidecar", loaded: true, disables: true},
+	{name: "a loaded read-only default", file: includedFile, line: "default_transaction_read_only = on", named: "clients cannot write", loaded: true, disables: true},
+	{name: "a loaded missing library", file: includedFile, line: "shared_preload_libraries = 'pg_stat_statments'", named: "not installed", loaded: true},
+	{name: "a misspelt key in region.yaml", file: regionFile, line: "stall_timout: 30s", named: "stall_timout", disables: true},
+	{name: "a tab in region.yaml", file: regionFile, line: "\tlevel: debug", named: "cannot start again", disables: true},
 }
 
 // plant makes the mistake in a region, and returns what takes it back.
@@ -87,8 +95,13 @@ func (m mistake) plant(t *testing.T, r sandbox.RegionStatus) (correct func()) {
 		check(os.Chmod(path, 0))
 		return func() { check(os.Chmod(path, 0o644)) }
 	}
-	line := "\n" + m.line + "\n"
-	check(appendTo(path, line))
+	if m.file == rulesFile { // the first rule that fits decides
+		rules, err := os.ReadFile(path)
+		check(err)
+		check(os.WriteFile(path, append([]byte(m.line+"\n"), rules...), 0))
+	} else {
+		check(appendTo(path, "\n"+m.line+"\n"))
+	}
 	return func() { // the sidecar may have rewritten postgresql.auto.conf
 		text, err := os.ReadFile(path)
 		check(err)
@@ -121,44 +134,35 @@ func TestDormantMistakes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	var usual time.Duration // only -speed compares with it
+	if *allMistakes || *checkSpeed {
+		leader := c.loadFiles()
+		usual = c.loseLeader(leader)
+		t.Logf("without a mistake, writes are back after %v", usual)
+		c.StartAgain(leader)
+	}
 	for n, m := range some {
 		c.scenario(t, m.name, func(t *testing.T, c *Cluster) {
 			leader := c.loadFiles()
 			planted := c.Names
-			if n%3 == 2 {
+			if n%3 == 2 || m.loaded {
 				planted = c.Others(leader)[:1]
 			}
 			corrections := make([]func(), len(planted))
 			for i, region := range planted {
 				corrections[i] = m.plant(t, c.Region(region))
 			}
-			c.awaitNamed(m)
-			if m.stopsSidecar {
-				for _, correct := range corrections {
-					correct()
-				}
-				return
+			if m.loaded {
+				c.reload(planted...)
 			}
-			c.KillNow(leader, sandbox.Sidecar)
-			c.KillNow(leader, sandbox.Postgres)
-			survivors := c.Others(leader)
-			c.awaitWritesIn(c.Leader(survivors...))
-			c.KillNow(survivors[0], sandbox.Sidecar)
-			c.StartAgain(survivors[0])
-			next := c.Leader(survivors...)
-			c.awaitWritesIn(next)
-			// Each survivor changes its role in both directions.
-			for range survivors {
-				former := next
-				next = survivors[1-slices.Index(survivors, former)]
-				c.awaitReadOnlyFollower(next)
-				c.HandOver(next)
-				c.awaitWritesIn(next)
-				c.awaitReadOnlyFollower(former)
+			c.awaitNamed(m)
+			if !m.disables {
+				measured(t, "writes are back", c.loseLeader(leader), usual+electionsDiffer)
 			}
 			for _, correct := range corrections {
 				correct()
 			}
+			c.reload(c.Others(leader)...)
 			c.StartAgain(leader)
 		})
 	}
@@ -171,6 +175,46 @@ func TestDormantMistakes(t *testing.T) {
 	c.AwaitEqual()
 }
 
+// electionsDiffer is by how much two failovers of a sound cluster may differ.
+const electionsDiffer = 3 * time.Second
+
+// loseLeader kills the leader, and returns after how long writes were back. It then restarts a sidecar, and has each survivor lead.
+func (c *Cluster) loseLeader(leader string) time.Duration {
+	c.t.Helper()
+	survivors, killed := c.Others(leader), time.Now()
+	c.KillNow(leader, sandbox.Sidecar)
+	c.KillNow(leader, sandbox.Postgres)
+	c.awaitWritesIn(c.Leader(survivors...))
+	pause := time.Since(killed)
+	c.KillNow(survivors[0], sandbox.Sidecar)
+	c.StartAgain(survivors[0])
+	c.Eventually(2*time.Minute, "one survivor leads, and the other follows", func(context.Context) error {
+		a, b := c.Region(survivors[0]), c.Region(survivors[1])
+		if a.Writable && b.State == admin.StateFollowing || b.Writable && a.State == admin.StateFollowing {
+			return nil
+		}
+		return fmt.Errorf("they are %s and %s", a.State, b.State)
+	})
+	former := c.Leader(survivors...)
+	c.awaitWritesIn(former)
+	next := c.other(leader, former)
+	c.awaitReadOnlyFollower(next)
+	c.HandOver(next)
+	c.awaitWritesIn(next)
+	c.awaitReadOnlyFollower(former)
+	return pause
+}
+
+func (c *Cluster) reload(regions ...string) {
+	c.t.Helper()
+	for _, region := range regions {
+		c.Do("reload "+region, func(ctx context.Context) error {
+			_, err := queryIn[bool](ctx, c.maintenanceDSN(region), "SELECT pg_reload_conf()")
+			return err
+		})
+	}
+}
+
 // loadFiles has all servers reload, and returns the leader when all regions are well, and any later edit is newer than that reload.
 func (c *Cluster) loadFiles() (leader string) {
 	c.t.Helper()
@@ -178,9 +222,7 @@ func (c *Cluster) loadFiles() (leader string) {
 	for _, region := range c.Others(leader) {
 		c.awaitReadOnlyFollower(region)
 	}
-	for _, region := range c.Names {
-		query[bool](c, region, "SELECT pg_reload_conf()")
-	}
+	c.reload(c.Names...)
 	c.Eventually(time.Minute, "doctor finds no mistake", func(context.Context) error {
 		if out, _ := c.Paxosctl("doctor"); strings.Contains(out, "start again") || strings.Contains(out, "has not loaded") || strings.Contains(out, " will be ") {
 			return errors.New(out)
