@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
 	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/sidecar/status/health"
 	"quorate/sidecar/status/liveness"
 	"quorate/tick"
 )
@@ -84,6 +86,7 @@ func (c *connection) watchdog(ctx context.Context) error {
 type watchdog struct {
 	conn               *connection
 	watching, checking pgserver.PeriodicCheck
+	backlog            backlog
 	databases          string // identifies the server's set of databases
 	logins             int64  // how many sessions of clients the server has begun
 	suspected          bool   // the last round saw another standby with the sidecar's name
@@ -121,7 +124,7 @@ type observation struct {
 
 // askState has all questions that are asked twice a second. It reads the list of sessions once, and calls the
 // functions behind PostgreSQL's views, whose joins would take most of its time.
-const askState = `SELECT pg_postmaster_start_time(), pg_conf_load_time(), current_setting('synchronous_standby_names'), a.*, d.*,
+const askState = `SELECT pg_postmaster_start_time(), pg_conf_load_time(), pg_current_wal_flush_lsn()::text, current_setting('synchronous_standby_names'), a.*, d.*,
 		ARRAY(SELECT x FROM unnest($4::int8[]) x WHERE pg_visible_in_snapshot(x::text::xid8, pg_current_snapshot())),
 		` + pgserver.PublicationMark + `
 	FROM (SELECT count(*) FILTER (WHERE application_name = $2 AND pid = ANY (senders) AND pid IS DISTINCT FROM ours) AS standbys,
@@ -141,16 +144,18 @@ func (w *watchdog) observe(ctx context.Context) (seen observation, err error) {
 	var visible []uint64
 	var sending, commitWaits bool
 	var loadedAt time.Time
+	var flushed entry.LSN
 	asked := time.Now()
 	seen.proved = c.synchronous()
 	err = c.watch.QueryRow(ctx, askState,
 		catalog.DefaultPublication, c.cfg.Postgres.ApplicationName, c.region.incarnationName(), c.region.inSuspense(c.start),
-	).Scan(&seen.start, &loadedAt, &standbyNames, &seen.standbys, &sending, &commitWaits, &sessions, &databases, &logins, &visible, &seen.publication)
+	).Scan(&seen.start, &loadedAt, &flushed, &standbyNames, &seen.standbys, &sending, &commitWaits, &sessions, &databases, &logins, &visible, &seen.publication)
 	if err != nil {
 		return seen, whyEnded(ctx, err)
 	}
 	c.readOnly.loadedAt.Store(&loadedAt)
 	c.server.NoteCommits(asked, commitWaits)
+	w.noteBacklog(commitWaits, flushed)
 	if sending {
 		c.sending.Store(time.Now().UnixNano())
 	}
@@ -169,6 +174,16 @@ func (w *watchdog) observe(ctx context.Context) (seen observation, err error) {
 	w.databases = databases
 	seen.synchronous, err = catalog.NamesStandby(standbyNames, c.cfg.Postgres.ApplicationName)
 	return seen, err
+}
+
+func (w *watchdog) noteBacklog(commitWaits bool, flushed entry.LSN) {
+	c, now := w.conn, time.Now()
+	c.mu.Lock()
+	captured := c.ledger.Captured
+	c.mu.Unlock()
+	if problem, shown := w.backlog.observe(now, commitWaits, flushed, captured); shown {
+		c.region.health.SetUntil(health.Waiting, now.Add(2*watchInterval), problem)
+	}
 }
 
 // stopWrites closes all fences, because on a server with this fault COMMIT may not wait.

@@ -44,13 +44,8 @@ func (se *Session) RunRoles(ctx context.Context) error {
 	if err := se.mu.Await(ctx, func() bool { return se.database.Synchronous() }); err != nil {
 		return nil
 	}
-	// Learn everything that is known to be chosen first, because all decisions below
-	// depend on it.
-	for _, s := range se.set.All() {
-		known, _ := s.group.Chosen()
-		if err := se.mu.Await(ctx, func() bool { return s.view.learned >= known }); err != nil {
-			return nil
-		}
+	if err := se.set.health.Watch(ctx, health.Start, se.learnChosen); err != nil {
+		return endOf(ctx, err)
 	}
 	electable := false
 	var withdrawn withdrawal
@@ -136,6 +131,18 @@ func (se *Session) RunRoles(ctx context.Context) error {
 			r.done <- r.do(ctx)
 		}
 	}
+}
+
+// learnChosen returns when everything that is known to be chosen is learned. All decisions of RunRoles depend on that.
+func (se *Session) learnChosen(ctx context.Context) error {
+	health.WaitFor(ctx, "its log to be read", backlogWithin)
+	for _, s := range se.set.All() {
+		known, _ := s.group.Chosen()
+		if err := se.mu.Await(ctx, func() bool { return s.view.learned >= known }); err != nil {
+			return fmt.Errorf("learn the log of shard %s up to slot %d: %w", s.name, known, err)
+		}
+	}
+	return nil
 }
 
 // stance is what wakes RunRoles when it changes, beside the status of the group.

@@ -166,6 +166,8 @@ func (s *Set) setAll(all []*Database) {
 
 // readRecords returns the further databases, after it has tidied what a crash or a client has done to them.
 func (s *Set) readRecords(ctx context.Context, first *catalog.Committed) ([]catalog.Database, error) {
+	ctx, cancel := context.WithTimeout(ctx, connectWithin)
+	defer cancel()
 	records, err := catalog.Databases(ctx, first.Exporter)
 	if err != nil {
 		return nil, err

@@ -100,7 +100,9 @@ func beginWait(ctx context.Context, what string, limit time.Duration, shown bool
 	if limit == 0 {
 		return
 	}
-	limit <<= min(b.overdue[what].times, doublingsMax)
+	if failed := b.overdue[what]; time.Since(failed.last) <= failuresKept {
+		limit <<= min(failed.times, doublingsMax)
+	}
 	w.limit = time.AfterFunc(limit, func() {
 		b.noteOverdue(what)
 		w.cancel(&overdueError{what, limit})
