@@ -56,6 +56,8 @@ type Identity struct {
 	Defect role.Defect `json:"defect,omitempty"`
 	// Restored is a reason for Replace which only says that the whole server was set back, with its position of replay.
 	Restored string `json:"restored,omitempty"`
+	// Directories are those of the further databases, by their oids.
+	Directories map[uint32]pgserver.Directory `json:"directories,omitempty"`
 	// Intact is the last time that the database was seen to have all its effective commits; nil: never.
 	Intact *Intact `json:"intact,omitempty"`
 	// Adoption says how the database goes on whose content a recovery has made the cluster's; nil: nothing is left to do.

@@ -248,5 +248,14 @@ func (c *connection) recognise(ctx context.Context) (why, err error) {
 		}
 	}
 	c.mark = now
-	return nil, c.member.Mark(func(id *cluster.Identity) { id.Server = &now })
+	err = c.member.Mark(func(id *cluster.Identity) {
+		if id.Intact != nil && id.Intact.ServerStarted.Equal(c.start) && id.Server != nil && id.Server.Place != now.Place {
+			id.Intact = nil // the former mark would not have shown an exchange
+		}
+		id.Server = &now
+	})
+	if was := id.Server; was != nil && was.Incarnation == now.Incarnation && was.Differs(now) == nil {
+		return nil, nil // a full data_dir must not stop a region whose server was only restarted; its database does not count as intact then
+	}
+	return nil, err
 }

@@ -2,6 +2,7 @@ package region
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -36,6 +37,32 @@ func (r *Region) keeps(member *cluster.Member, mark pgserver.Mark, serverStarted
 func (r *Region) onlyFollowed(member *cluster.Member, mark pgserver.Mark, serverStarted time.Time) bool {
 	id, _ := member.Current()
 	return !r.doubt.HasLed() && id.Defective() == role.NoDefect && id.IsIntact(mark, serverStarted)
+}
+
+// recogniseFurther returns a pgserver.ErrReplace if a further database was exchanged for a copy with the same oid. Otherwise it
+// saves what shows that later. The only database stays, and the loss of its replication slot records the discontinuity.
+func (c *connection) recogniseFurther(ctx context.Context, oid uint32, conn *pgx.Conn, made bool) error {
+	now, err := pgserver.ReadDirectory(ctx, conn)
+	if err != nil {
+		return err
+	}
+	if id, _ := c.member.Current(); !made && !c.main.Alone() && id.Directories[oid].Remade(now) {
+		return fmt.Errorf("%w: %w", pgserver.ErrReplace, pgserver.ErrExchanged)
+	}
+	var present []uint32
+	if err := conn.QueryRow(ctx, "SELECT array_agg(oid) FROM pg_database").Scan(&present); err != nil {
+		return fmt.Errorf("list the databases: %w", err)
+	}
+	_ = c.member.Mark(func(id *cluster.Identity) { // HEALTH reports a data_dir that cannot be written, and the region goes on
+		kept := map[uint32]pgserver.Directory{}
+		for _, other := range present {
+			if directory, known := id.Directories[other]; known {
+				kept[other] = directory
+			}
+		}
+		kept[oid], id.Directories = now, kept
+	})
+	return nil
 }
 
 // renewSlot makes a lost replication slot of the first database again, if the database stays.

@@ -93,14 +93,20 @@ func TestAdoptionKeepsFeedAndBackups(t *testing.T) {
 	}
 }
 
-// TestExchangedDatabaseIsSeeded puts an older copy in the place of a follower's database while its server runs, with the same OID and without.
+// TestExchangedDatabaseIsSeeded puts an older copy in the place of a follower's database while its server runs: of the first
+// database with another OID and with the same one, and of a further database.
 func TestExchangedDatabaseIsSeeded(t *testing.T) {
 	t.Parallel()
 	c := Start(t, Options{Regions: 3, AllowCopies: true})
-	leader := c.Leader()
+	shop, leader := c.InFurther("shop"), c.Leader()
 	followers := c.Others(leader)
-	c.Exec(leader, "CREATE TABLE orders (id int PRIMARY KEY)")
-	c.awaitIn("app", "SELECT count(*) FROM orders", "0", followers...)
+	inBoth := func(statement, rows string) {
+		for database, in := range map[string]*Cluster{"app": c, "shop": shop} {
+			in.Exec(leader, statement)
+			c.awaitIn(database, "SELECT count(*) FROM orders", rows, followers...)
+		}
+	}
+	inBoth("CREATE TABLE orders (id int PRIMARY KEY)", "0")
 	maintain := func(region string, statements ...string) {
 		c.awaitIntact(region)
 		c.KillNow(region, sandbox.Sidecar)
@@ -120,15 +126,25 @@ func TestExchangedDatabaseIsSeeded(t *testing.T) {
 		c.StartAgain(region)
 		follows(c, region)
 	}
-	for _, region := range followers {
-		maintain(region, "CREATE DATABASE test_copy TEMPLATE app")
+	maintain(followers[0], "CREATE DATABASE test_app TEMPLATE app")
+	maintain(followers[1], "CREATE DATABASE test_shop TEMPLATE shop")
+	inBoth("INSERT INTO orders SELECT generate_series(1, 20)", "20")
+	exchange := func(region, database string, sameOID bool) {
+		create := fmt.Sprintf("CREATE DATABASE %s TEMPLATE test_%[1]s", database)
+		if sameOID {
+			create += " OID " + query[string](c, region, "SELECT oid::text FROM pg_database WHERE datname = '"+database+"'")
+		}
+		maintain(region, "DROP DATABASE "+database+" WITH (FORCE)", create)
+		c.awaitIn(database, "SELECT count(*) FROM orders", "20", region)
 	}
-	c.Exec(leader, "INSERT INTO orders SELECT generate_series(1, 20)")
-	c.awaitIn("app", "SELECT count(*) FROM orders", "20", followers...)
-	oid := query[string](c, followers[1], "SELECT oid::text FROM pg_database WHERE datname = 'app'")
-	maintain(followers[0], "DROP DATABASE app WITH (FORCE)", "ALTER DATABASE test_copy RENAME TO app")
-	maintain(followers[1], "DROP DATABASE app WITH (FORCE)", "CREATE DATABASE app TEMPLATE test_copy OID "+oid)
-	c.awaitIn("app", "SELECT count(*) FROM orders", "20", followers...)
+	exchange(followers[0], "app", true)
+	exchange(followers[1], "shop", true)
+
+	maintain(followers[1], "CREATE DATABASE test_app TEMPLATE app")
+	inBoth("UPDATE orders SET id = -id", "20")
+	c.awaitIn("app", "SELECT max(id) FROM orders", "-1", followers...)
+	exchange(followers[1], "app", false)
+	c.awaitIn("app", "SELECT max(id) FROM orders", "-1", followers...)
 }
 
 // TestAbandonedAdoptionThaws gives two sound regions the state of an adoption whose adopted region has died just after the freeze.

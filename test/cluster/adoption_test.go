@@ -2,8 +2,10 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -50,6 +52,30 @@ func (c *Cluster) awaitIntact(regions ...string) {
 			}
 			return err
 		})
+	}
+}
+
+// baseBackup takes a physical backup of a region's server. restore puts it back while the server is down, as a backup tool does.
+func (c *Cluster) baseBackup(region string) (restore func()) {
+	c.t.Helper()
+	data, copied := c.Region(region).DataDirs["postgres"], filepath.Join(c.Dir, "base-backup")
+	run := func(program string, args ...string) {
+		c.t.Helper()
+		if out, err := exec.CommandContext(c.t.Context(), program, args...).CombinedOutput(); err != nil {
+			c.t.Fatalf("%s: %v\n%s", program, err, out)
+		}
+	}
+	programs := query[string](c, region, "SELECT setting FROM pg_config WHERE name = 'BINDIR'")
+	run(filepath.Join(programs, "pg_basebackup"), "--pgdata", copied, "--checkpoint=fast", "--no-sync", "--no-manifest", "--dbname", c.DSN(region))
+	if err := errors.Join(appendTo(filepath.Join(copied, "recovery.signal"), ""), appendTo(filepath.Join(copied, autoFile), "restore_command = 'false'\n")); err != nil {
+		c.t.Fatal(err)
+	}
+	run("chown", "-R", "--reference", data, copied)
+	return func() {
+		if err := os.RemoveAll(data); err != nil {
+			c.t.Fatal(err)
+		}
+		run("mv", copied, data)
 	}
 }
 
@@ -149,22 +175,25 @@ func TestNoDatabaseIsSound(t *testing.T) {
 	c.awaitIn("app", "SELECT count(*) FROM orders WHERE note = 'in no log'", "1", c.Names...)
 	c.awaitVotes()
 
-	// All servers are restarted, so any may have been restored. HEALTH has the command.
+	// All servers are restarted, and the leader's comes back from a backup. HEALTH has the command.
 	holder = c.Leader()
+	restore := c.baseBackup(holder)
+	writes(c.Names...)
 	c.dropAllSlots(c.Names...)
 	for _, region := range c.Names {
 		c.KillNow(region, sandbox.Postgres)
 	}
-	c.startAll(c.Names...)
+	restore()
+	c.startAll(append(c.without(holder), holder)...)
 	fix := c.fixInDoctor(holder, health.NoSoundDatabase, "no region")
-	// A follower replays the rest of the log, so it lacks nothing even if it was restored. Nor does a leader whose
-	// position of replay has passed its own commits.
-	best, ok := strings.CutPrefix(fix[strings.LastIndex(fix, " --"):], " --from-database ")
-	if !strings.HasPrefix(fix, "paxosctl recover plan ") || !ok {
-		t.Fatalf("the fix is %q", fix)
+	// A follower replays the rest of the log, so it lacks nothing even if it was restored.
+	_, best, _ := strings.Cut(fix, " --from-database ")
+	if !strings.HasPrefix(fix, "paxosctl recover plan ") || !slices.Contains(c.without(holder), best) {
+		t.Fatalf("the fix is %q, and the restored %s has led last", fix, holder)
 	}
-	if _, plan := c.planWith("--from-database", holder); len(plan.Choices) != 3 || len(plan.Choices[0].Risks) > 0 {
-		t.Errorf("the plan for the last leader prefers %s, among %+v", plan.Best, plan.Choices)
+	_, plan := c.planWith("--from-database", holder)
+	if len(plan.Choices) != 3 || plan.Best == holder || plan.Loss() == "" || plan.Choices[2].Region != holder || plan.Choices[2].Skipped < uint64(len(both)) {
+		t.Errorf("the plan for %s, which lacks a commit in each database, loses %q and prefers %s among %#v", holder, plan.Loss(), plan.Best, plan.Choices)
 	}
 	file, plan := c.planWith("--from-database", best)
 	if plan.Loss() != "" {
@@ -176,6 +205,7 @@ func TestNoDatabaseIsSound(t *testing.T) {
 	stopKnocking = c.knockAsSuperuser(best)
 	c.ctl("recover", "apply", file)
 	stopKnocking()
+	writes(holder, best)
 	c.StartAgain(missing)
 	for _, region := range c.without(c.Leader()) {
 		follows(c, region)

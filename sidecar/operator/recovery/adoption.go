@@ -208,7 +208,7 @@ func (p *plan) rivals(reports []*report) (rivals []string) {
 		case r == nil:
 			rivals = append(rivals, name+" does not answer")
 		case !r.Witness && !r.Unsound:
-			rivals = append(rivals, name+" knows of no defect")
+			rivals = append(rivals, name+" has not found its database defective")
 		}
 	}
 	return rivals

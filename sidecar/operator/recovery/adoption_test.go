@@ -115,3 +115,24 @@ func TestRegionThatMissedAnAdoptionIsAbsent(t *testing.T) {
 		}
 	}
 }
+
+func TestWhoMayLeaveAnAdoption(t *testing.T) {
+	sealedFor := func(adopted string) *cluster.Identity {
+		return &cluster.Identity{Region: "r1", Recovered: &cluster.Recovered{FromDatabase: adopted}}
+	}
+	for name, c := range map[string]struct {
+		state state
+		may   bool
+	}{
+		"it has sealed nothing":                {state{Phase: frozen, FromDatabase: "r2"}, true},
+		"the adopted region may have switched": {state{Phase: prepared, FromDatabase: "r2", Next: sealedFor("r2")}, false},
+		"only its own switch decides":          {state{Phase: prepared, FromDatabase: "r1", Next: sealedFor("r1")}, true},
+		"its logs are from an earlier attempt": {state{Phase: prepared, FromDatabase: "r1", Next: sealedFor("r2")}, false},
+		"it has given up such logs":            {state{Phase: frozen, FromDatabase: "r1", Abandoned: []uint64{5}}, false},
+		"a region was called lost":             {state{Phase: frozen, FromDatabase: "r2", Lost: []string{"r3"}}, false},
+	} {
+		if got := c.state.mayLeave(); got != c.may {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}

@@ -154,13 +154,18 @@ func (r *Region) countDoubtful(c *candidate) error {
 		if g == merge.Main {
 			replayed = c.Position.First
 		}
+		count := func(slot paxosgroup.Slot, e paxosgroup.Entry) {
+			if slot > replayed && c.mayLack(e) {
+				c.Doubtful++
+			}
+		}
+		for _, a := range now.Accepted { // a commit is acknowledged before the log records that it is chosen
+			count(a.Slot, a.Entry)
+		}
 		counter := merge.Scanner{Visit: func(entries []paxosgroup.Delivered) {
 			for _, d := range entries {
-				if d.Slot <= replayed || d.Verdict != paxosgroup.Effective || d.Entry.Kind != paxosgroup.KindData || d.Entry.Incarnation != c.Position.Former {
-					continue
-				}
-				if p, err := entry.Decode(d.Entry.Payload); err == nil && (p.Type == entry.TypeTransaction || p.Type == entry.TypeCommit) && p.Header.EndLSN > c.kept {
-					c.Doubtful++
+				if d.Verdict == paxosgroup.Effective {
+					count(d.Slot, d.Entry)
 				}
 			}
 		}}
@@ -172,6 +177,15 @@ func (r *Region) countDoubtful(c *candidate) error {
 		r.counted, r.doubtful = of, c.Doubtful
 	}
 	return err
+}
+
+// mayLack reports whether an entry is a commit of this database that a restore may have taken from it.
+func (c *candidate) mayLack(e paxosgroup.Entry) bool {
+	if e.Kind != paxosgroup.KindData || e.Incarnation != c.Position.Former {
+		return false
+	}
+	p, err := entry.Decode(e.Payload)
+	return err == nil && (p.Type == entry.TypeTransaction || p.Type == entry.TypeCommit) && p.Header.EndLSN > c.kept
 }
 
 // countedFor is what decides the result of countDoubtful.

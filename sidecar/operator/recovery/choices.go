@@ -104,12 +104,18 @@ func best(choices []Choice) string {
 	return choices[0].Region
 }
 
-// bestDatabase asks all regions that answer, and returns best of their databases.
-func (c *Coordinator) bestDatabase(ctx context.Context, own string) (string, error) {
+// bestDatabase asks all regions that answer, and returns best of their databases. final says that no region
+// which starts later can have a better one.
+func (c *Coordinator) bestDatabase(ctx context.Context, own string) (region string, final bool, _ error) {
 	o := Options{FromDatabase: own}
 	reports, err := c.gatherFor(ctx, o, nil)
 	if err != nil {
-		return "", err
+		return "", false, err
 	}
-	return best(c.choices(ctx, o, reports)), nil
+	choices := c.choices(ctx, o, reports)
+	if region = best(choices); region == "" {
+		return "", false, nil
+	}
+	examinedAll := len(reports) == len(memberRegions(reports)) && choices[len(choices)-1].harm != unusable
+	return region, choices[0].harm == harmless || examinedAll, nil
 }

@@ -381,6 +381,7 @@ func (a *attempt) lastStep(ctx context.Context, call func(context.Context, *reco
 }
 
 func (a *attempt) apply(ctx context.Context, accepted *Summary) (*Summary, error) {
+	defer a.keepAlive(ctx)()
 	if err := a.freeze(ctx, accepted.Lost); err != nil {
 		return nil, err
 	}
@@ -405,6 +406,14 @@ func (a *attempt) apply(ctx context.Context, accepted *Summary) (*Summary, error
 		return nil, err
 	}
 	if err := inEach(ctx, a.survivors, func(ctx context.Context, i int) error { return a.rewrite(ctx, a.survivors[i], p, text) }); err != nil {
+		return nil, err
+	}
+	// A region that has sealed its logs depends on the decision, so none does while another one still writes.
+	err = inEach(ctx, a.survivors, func(ctx context.Context, i int) error {
+		_, err := a.client().Seal(ctx, a.target(a.survivors[i]))
+		return err
+	})
+	if err != nil {
 		return nil, err
 	}
 	a.Say("new logs written: " + strings.Join(a.survivors, ", "))
@@ -450,8 +459,7 @@ func (a *attempt) rewrite(ctx context.Context, name string, p *plan, decision []
 			return fmt.Errorf("shard %s: %w", p.Shards[s.Group], err)
 		}
 	}
-	_, err = a.client().Seal(ctx, a.target(name))
-	return err
+	return nil
 }
 
 // storage is a function as a paxosgroup.Storage.

@@ -26,6 +26,6 @@
 //     region is frozen first, and only its switch decides.
 //   - Without an operator a database is adopted only if role.FateOf says so of the frozen logs. Each other
 //     region with a database is frozen too, and has reported that this is defective or empty.
-//   - A region leaves an adoption by itself only before it has sealed new logs.
+//   - A region leaves an adoption by itself only before it has sealed new logs, or if it is the adopted one.
 //   - A retired region never takes part again, and keeps its database closed.
 package recovery

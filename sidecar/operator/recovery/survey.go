@@ -63,6 +63,9 @@ func (r *Region) survey(ctx context.Context, req *recoverypb.SurveyRequest) (*re
 	if log == nil {
 		return nil, errStarting
 	}
+	if s.Phase != running && req.GetTarget().GetAttempt() == s.Attempt { // see attempt.keepAlive
+		r.noteStep()
+	}
 	cfg := r.cfg.Region
 	id, _ := r.cfg.Member.Current()
 	rep := &report{
@@ -82,7 +85,6 @@ func (r *Region) survey(ctx context.Context, req *recoverypb.SurveyRequest) (*re
 	for _, shard := range id.Shards {
 		rep.Shards[paxosgroup.GroupID(shard.Number)] = shard.Name
 	}
-	defer r.noteStep()
 	rep.WithoutDatabase = cfg.Current().Names(func(x config.Region) bool { return !x.HasDatabase() })
 	// The database comes first, so that it is not found ahead of a log that still grows.
 	var err error
@@ -230,6 +232,15 @@ func furthest(at pgserver.Adoption) map[paxosgroup.GroupID]paxosgroup.Slot {
 	return applied
 }
 
+// checkDirectory refuses a further database that was exchanged for a copy with the same oid.
+func (r *Region) checkDirectory(ctx context.Context, conn *pgx.Conn, oid uint32) error {
+	now, err := pgserver.ReadDirectory(ctx, conn)
+	if id, _ := r.cfg.Member.Current(); err == nil && id.Directories[oid].Remade(now) {
+		return pgserver.ErrExchanged
+	}
+	return err
+}
+
 // positionsOfFurther returns the last slot that each further database has applied, or why one cannot go on.
 func (r *Region) positionsOfFurther(ctx context.Context, first *pgx.Conn, instance string) (map[string]paxosgroup.Slot, error) {
 	recorded, err := catalog.Databases(ctx, first)
@@ -254,6 +265,9 @@ func (r *Region) positionsOfFurther(ctx context.Context, first *pgx.Conn, instan
 			return nil, err
 		}
 		slot, err := replay.Progress(ctx, conn, d.Origin(instance), true)
+		if err == nil {
+			err = r.checkDirectory(ctx, conn, d.OID)
+		}
 		if err = errors.Join(err, conn.Close(context.WithoutCancel(ctx))); err != nil {
 			return nil, fmt.Errorf("database %q: %w", d.Name, err)
 		}

@@ -68,12 +68,12 @@ type advice struct {
 }
 
 func (r *Region) advise(ctx context.Context, why string) advice {
-	a := advice{why: why}
+	a, final := advice{why: why}, false
 	err := r.coordinate(ctx, func(ctx context.Context, c *Coordinator) (err error) {
-		a.best, err = c.bestDatabase(ctx, r.cfg.Region.Region)
+		a.best, final, err = c.bestDatabase(ctx, r.cfg.Region.Region)
 		return err
 	})
-	if a.until = time.Now().Add(adviceKept); err != nil || a.best == "" {
+	if a.until = time.Now().Add(adviceKept); err != nil || !final {
 		a.until = time.Now().Add(planAgain)
 	}
 	return a

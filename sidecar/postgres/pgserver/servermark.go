@@ -21,10 +21,30 @@ type Mark struct {
 	// A copy of the database has all of its records, and the position of replay belongs to the server. So only these tell it from
 	// the database itself. They are empty in the mark of an earlier version.
 	Database uint32 `json:"database,omitempty"` // its oid
-	// A copy can be given that oid too, but its directory is newer. The time counts only at the same Place, because a
-	// server's files may be moved while it is down.
-	Place   string `json:"place,omitempty"` // the server's start, and the database's directory
+	Directory
+}
+
+// Directory tells a database from a copy that was given its oid, because the copy's directory is newer. The time counts
+// only at the same Place, because a server's files may be moved while it is down.
+type Directory struct {
+	Place   string `json:"place,omitempty"` // the server's start, and the path
 	Created string `json:"created,omitempty"`
+}
+
+// ReadDirectory returns that of the session's database.
+func ReadDirectory(ctx context.Context, conn *pgx.Conn) (d Directory, err error) {
+	err = conn.QueryRow(ctx, `SELECT concat(extract(epoch FROM pg_postmaster_start_time()), ' ', directory),
+			concat(extract(epoch FROM (pg_stat_file(directory || 'PG_VERSION', true)).modification))
+		FROM regexp_replace(pg_relation_filepath('pg_class'), '[^/]*$', '') directory`).Scan(&d.Place, &d.Created)
+	if err != nil {
+		return d, fmt.Errorf("identify the database's directory: %w", err)
+	}
+	return d, nil
+}
+
+// Remade reports whether the directory was made again since d was read.
+func (d Directory) Remade(now Directory) bool {
+	return d.Place == now.Place && d.Created != now.Created
 }
 
 // PublicationMark is a query that describes the publication $1. The owner is not
@@ -44,10 +64,11 @@ func ReadPublication(ctx context.Context, conn *pgx.Conn) (mark string, err erro
 func ReadMark(ctx context.Context, conn *pgx.Conn, inc paxosgroup.Incarnation) (Mark, error) {
 	m := Mark{Incarnation: inc}
 	err := conn.QueryRow(ctx, `SELECT (SELECT system_identifier::text FROM pg_control_system()), left(pg_walfile_name(pg_current_wal_lsn()), 8), `+PublicationMark+`,
-			(SELECT oid FROM pg_database WHERE datname = current_database()), concat(extract(epoch FROM pg_postmaster_start_time()), ' ', directory),
-			concat(extract(epoch FROM (pg_stat_file(directory || 'PG_VERSION', true)).modification))
-		FROM regexp_replace(pg_relation_filepath('pg_class'), '[^/]*$', '') directory`,
-		catalog.DefaultPublication).Scan(&m.System, &m.Timeline, &m.Publication, &m.Database, &m.Place, &m.Created)
+			(SELECT oid FROM pg_database WHERE datname = current_database())`,
+		catalog.DefaultPublication).Scan(&m.System, &m.Timeline, &m.Publication, &m.Database)
+	if err == nil {
+		m.Directory, err = ReadDirectory(ctx, conn)
+	}
 	if err != nil {
 		return m, fmt.Errorf("identify the server: %w", err)
 	}
@@ -61,8 +82,8 @@ func (m Mark) Differs(now Mark) error {
 		return nil // another incarnation, about which nothing is known yet
 	case m.System != now.System:
 		return fmt.Errorf("this is a different server: its system identifier is %s, it was %s", now.System, m.System)
-	case m.Database != 0 && m.Database != now.Database || m.Place == now.Place && m.Created != now.Created:
-		return errExchanged
+	case m.Database != 0 && m.Database != now.Database || m.Remade(now.Directory):
+		return ErrExchanged
 	case m.Publication != now.Publication:
 		return ErrPublication
 	case m.Timeline != now.Timeline:
@@ -76,4 +97,5 @@ var ErrPublication = errors.New("publication " + catalog.DefaultPublication + " 
 // ErrRestored says that the whole server is at another point of its own history, so that its position of replay fits its rows.
 var ErrRestored = errors.New("the server was restored or promoted")
 
-var errExchanged = errors.New("the database was exchanged for a copy, or dropped and restored")
+// ErrExchanged says that a database is not the one that the position of replay belongs to.
+var ErrExchanged = errors.New("the database was exchanged for a copy, or dropped and restored")
