@@ -32,7 +32,7 @@ func listSlowest(cmd *cobra.Command, a *addressing, shard string, within time.Du
 	if err != nil {
 		return err
 	}
-	v := admin.SlowestView{Commits: []admin.SlowCommitView{}, Unanswered: map[string]string{}}
+	v := admin.SlowestView{Commits: []admin.SlowCommitView{}, Unanswered: map[string]string{}, CoveredMS: inMilliseconds(within - time.Duration(reply.GetForgottenNs()))}
 	for region, why := range reply.GetUnanswered() {
 		v.Unanswered[region] = plain(why)
 	}
@@ -68,6 +68,10 @@ func printSlowest(w io.Writer, v admin.SlowestView, within time.Duration) error 
 		fmt.Fprintf(w, "No region that answers remembers a commit of the last %v.\n", within)
 	} else if err := printTable(w, rows); err != nil {
 		return err
+	}
+	if v.CoveredMS < inMilliseconds(within) {
+		covered := (time.Duration(v.CoveredMS) * time.Millisecond).Truncate(100 * time.Millisecond)
+		fmt.Fprintf(w, "The list covers only the last %v of %v, because the regions have forgotten older commits.\n", covered, within)
 	}
 	for _, region := range slices.Sorted(maps.Keys(v.Unanswered)) {
 		if _, err := fmt.Fprintf(w, "%s: its commits are missing; %s\n", region, printable(oneLine.Replace(v.Unanswered[region]))); err != nil {

@@ -56,7 +56,8 @@ func (witnessed) Slowest(context.Context, *diagnosispb.SlowestRequest) (*diagnos
 			{Region: "r1", Shard: "main", AgeNs: 75e9, Wait: behindBulkJob, Entry: &diagnosispb.Entry{Slot: 7, Xid: 812, Database: "shop", Rows: 1, Bytes: 96, TraceId: behindBulkJob.GetTraceId()}},
 			{Region: "r2", Shard: "eu", AgeNs: 2e9, Wait: &diagnosispb.Wait{TotalNs: 4e6}, Entry: &diagnosispb.Entry{Slot: 3, Xid: 700}},
 		},
-		Unanswered: map[string]string{"r4": "does not answer: connection refused"},
+		Unanswered:  map[string]string{"r4": "does not answer: connection refused"},
+		ForgottenNs: 520e9,
 	}, nil
 }
 

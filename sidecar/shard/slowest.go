@@ -11,9 +11,10 @@ import (
 )
 
 // Slowest describes the commits whose clients have waited longest, of those that this region has confirmed since a
-// time and still remembers. The slowest comes first.
-func (cm *Commits) Slowest(since time.Time, limit int) (commits []*diagnosispb.SlowCommit) {
+// time and still remembers. The slowest comes first. forgotten is the time after since whose commits may be missing.
+func (cm *Commits) Slowest(since time.Time, limit int) (commits []*diagnosispb.SlowCommit, forgotten time.Duration) {
 	var slowest []recent.Confirmation
+	forgotten = cm.recent.ForgottenSince(since)
 	cm.recent.ConfirmedSince(since, func(c recent.Confirmation) {
 		if len(slowest) == limit && c.Latency <= slowest[limit-1].Latency {
 			return
@@ -29,7 +30,7 @@ func (cm *Commits) Slowest(since time.Time, limit int) (commits []*diagnosispb.S
 			})
 		}
 	}
-	return commits
+	return commits, forgotten
 }
 
 // entryOf returns what the log tells of a remembered commit, or else what is remembered.

@@ -129,3 +129,13 @@ func (c *Commits) ConfirmedSince(since time.Time, visit func(Confirmation)) (com
 	}
 	return slot <= old
 }
+
+// ForgottenSince returns for how long after a time commits were confirmed that have lost their place to newer ones.
+func (c *Commits) ForgottenSince(since time.Time) time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.forgotten == 0 {
+		return 0
+	}
+	return max(time.Unix(0, c.forgotten).Sub(since), 0)
+}

@@ -86,6 +86,7 @@ type Commits struct {
 	mu        sync.Mutex
 	old       paxosgroup.Slot // see Begin
 	confirmed paxosgroup.Slot // the highest that was confirmed or answered
+	forgotten int64           // when the newest of these returned that has lost its place
 	ring      [][]Commit      // in parts, which are made when they are needed; a slot is at the slot modulo its size
 }
 
@@ -119,6 +120,7 @@ func (c *Commits) entry(slot paxosgroup.Slot, e *paxosgroup.Entry) *Commit {
 	case r.Slot == slot && r.at[Chosen] != 0: // another entry was chosen there
 		return nil
 	}
+	c.forgotten = max(c.forgotten, r.returned())
 	*r = Commit{Slot: slot, Incarnation: e.Incarnation, term: e.Term, number: e.Number}
 	return r
 }
@@ -153,6 +155,7 @@ func (c *Commits) Applied(slot paxosgroup.Slot, incarnation paxosgroup.Incarnati
 		return
 	}
 	if r.Slot < slot {
+		c.forgotten = max(c.forgotten, r.returned())
 		*r = Commit{Slot: slot, Incarnation: incarnation}
 	}
 	r.Xid, r.EndLSN = h.Xid, h.EndLSN

@@ -94,6 +94,17 @@ func TestNewest(t *testing.T) {
 	}
 }
 
+func TestForgottenSince(t *testing.T) {
+	c := New(partSize)
+	for ms := 1; ms <= partSize+30; ms++ {
+		c.Chosen(chosen(paxosgroup.Slot(ms), 1), entry.Header{}, at(ms))
+		c.Answered(paxosgroup.Slot(ms), at(ms), at(ms), Explanation{})
+		if got, want := c.ForgottenSince(at(10)), time.Duration(max(ms-partSize-10, 0))*time.Millisecond; got != want {
+			t.Fatalf("after %d commits %v are forgotten, want %v", ms, got, want)
+		}
+	}
+}
+
 // BenchmarkLeader measures the cost of recording a commit in the region that made it.
 func BenchmarkLeader(b *testing.B) {
 	b.ReportAllocs()

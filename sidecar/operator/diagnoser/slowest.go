@@ -35,7 +35,8 @@ func (d *Diagnoser) Slowest(ctx context.Context, r *diagnosispb.SlowestRequest) 
 	}
 	reply := &diagnosispb.SlowestReply{Unanswered: map[string]string{}}
 	for _, s := range shards {
-		reply.Commits = append(reply.Commits, s.Commits().Slowest(time.Now().Add(-time.Duration(r.GetWithinNs())), limit)...)
+		commits, forgotten := s.Commits().Slowest(time.Now().Add(-time.Duration(r.GetWithinNs())), limit)
+		reply.Commits, reply.ForgottenNs = append(reply.Commits, commits...), max(reply.ForgottenNs, int64(forgotten))
 	}
 	if r.GetAll() {
 		d.addSlowestElsewhere(ctx, &diagnosispb.SlowestRequest{WithinNs: r.GetWithinNs(), Limit: r.GetLimit(), Shard: r.GetShard()}, reply)
@@ -69,7 +70,7 @@ func (d *Diagnoser) addSlowestElsewhere(ctx context.Context, r *diagnosispb.Slow
 	for _, a := range answers.All {
 		switch status.Code(a.Err) {
 		case codes.OK:
-			reply.Commits = append(reply.Commits, a.Value.GetCommits()...)
+			reply.Commits, reply.ForgottenNs = append(reply.Commits, a.Value.GetCommits()...), max(reply.ForgottenNs, a.Value.GetForgottenNs())
 		case codes.Unimplemented:
 			reply.Unanswered[a.Region] = "its sidecar runs a version that cannot tell"
 		default:

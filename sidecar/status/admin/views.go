@@ -174,6 +174,7 @@ type WaitView struct {
 type SlowestView struct {
 	Commits    []SlowCommitView  `json:"commits"`    // the slowest first
 	Unanswered map[string]string `json:"unanswered"` // why the commits of a region are missing, by its name
+	CoveredMS  float64           `json:"covered_ms"` // how far back the list is complete: --since, or less if commits are forgotten
 }
 
 // SlowCommitView is one commit of a SlowestView.

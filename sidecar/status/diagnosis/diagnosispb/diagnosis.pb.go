@@ -1406,6 +1406,7 @@ type SlowestReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Commits       []*SlowCommit          `protobuf:"bytes,1,rep,name=commits,proto3" json:"commits,omitempty"`                                                                                 // the slowest first
 	Unanswered    map[string]string      `protobuf:"bytes,2,rep,name=unanswered,proto3" json:"unanswered,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // why a region did not answer, by its name
+	ForgottenNs   int64                  `protobuf:"varint,3,opt,name=forgotten_ns,json=forgottenNs,proto3" json:"forgotten_ns,omitempty"`                                                     // the oldest part of within_ns, whose commits a region has forgotten
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1452,6 +1453,13 @@ func (x *SlowestReply) GetUnanswered() map[string]string {
 		return x.Unanswered
 	}
 	return nil
+}
+
+func (x *SlowestReply) GetForgottenNs() int64 {
+	if x != nil {
+		return x.ForgottenNs
+	}
+	return 0
 }
 
 type SlowCommit struct {
@@ -1649,12 +1657,13 @@ const file_diagnosis_proto_rawDesc = "" +
 	"\twithin_ns\x18\x01 \x01(\x03R\bwithinNs\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\x12\x10\n" +
 	"\x03all\x18\x03 \x01(\bR\x03all\x12\x14\n" +
-	"\x05shard\x18\x04 \x01(\tR\x05shard\"\xd7\x01\n" +
+	"\x05shard\x18\x04 \x01(\tR\x05shard\"\xfa\x01\n" +
 	"\fSlowestReply\x127\n" +
 	"\acommits\x18\x01 \x03(\v2\x1d.quorate.diagnosis.SlowCommitR\acommits\x12O\n" +
 	"\n" +
 	"unanswered\x18\x02 \x03(\v2/.quorate.diagnosis.SlowestReply.UnansweredEntryR\n" +
-	"unanswered\x1a=\n" +
+	"unanswered\x12!\n" +
+	"\fforgotten_ns\x18\x03 \x01(\x03R\vforgottenNs\x1a=\n" +
 	"\x0fUnansweredEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xae\x01\n" +
