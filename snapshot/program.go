@@ -67,7 +67,7 @@ func newProgram(ctx context.Context, binDir, name, connString string, settings m
 	}
 	// The first extra file is descriptor 3.
 	cmd.Env = append(cmd.Env, "LC_ALL=C", "PGSERVICEFILE=/dev/fd/3", "PGSERVICE="+serviceName,
-		"PGAPPNAME="+SessionName, "PGCLIENTENCODING=UTF8", "PGOPTIONS="+pgsession.ProgramOptions(ctx, &cfg.Config, settings))
+		"PGAPPNAME="+SessionName, "PGCLIENTENCODING=UTF8", "PGOPTIONS="+pgsession.ProgramOptions(ctx, &cfg.Config, settings)+pgsession.QuietOptions(&cfg.Config))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // not in the sidecar's, which may have a larger share of the processors
 	p := &program{Cmd: cmd, said: &tailBuffer{}, database: &cfg.Config}
 	cmd.Stderr = p.said

@@ -126,7 +126,7 @@ func open(ctx context.Context, cfg *pgconn.Config, o Options, connect func() (*p
 	if err != nil {
 		return err
 	}
-	if err = keepQuiet(ctx, conn); err == nil {
+	if err = keepQuiet(ctx, cfg, conn); err == nil {
 		err = setRemaining(ctx, conn, cfg.RuntimeParams)
 	}
 	if err != nil {
