@@ -17,6 +17,7 @@ const namedMax = 10
 type change struct {
 	name  string
 	query string // selects the names of the objects concerned
+	needs string // a table of the query that a database may lack
 	text  string // is followed by these names
 	mend  string
 	fatal bool
@@ -37,8 +38,9 @@ var changes = []change{
 	},
 	{
 		name:  "subscriptions",
-		query: "SELECT roname FROM pg_replication_origin WHERE starts_with(roname, 'pgl_' || left(current_database(), 8)) AND to_regclass('pglogical.subscription') IS NOT NULL",
-		text:  "subscriptions of pglogical have these replication origins, and would write in every region",
+		query: "SELECT sub_name::text FROM pglogical.subscription",
+		needs: "pglogical.subscription",
+		text:  "these subscriptions of pglogical would write without going through the log (see docs/guides/moving-in.md)",
 		mend:  "SELECT pglogical.drop_subscription(sub_name) FROM pglogical.subscription",
 		fatal: true,
 	},
@@ -103,7 +105,13 @@ func Adoption(ctx context.Context, conn *pgx.Conn, further ...string) (problems 
 
 func findChanges(ctx context.Context, conn *pgx.Conn, withServer bool) (problems []Problem, err error) {
 	for _, c := range changes {
-		if c.ofServer && !withServer {
+		applies := withServer || !c.ofServer
+		if applies && c.needs != "" {
+			if err := conn.QueryRow(ctx, "SELECT to_regclass($1) IS NOT NULL", c.needs).Scan(&applies); err != nil {
+				return nil, fmt.Errorf("check the database: %s: %w", c.name, err)
+			}
+		}
+		if !applies {
 			continue
 		}
 		var names []string

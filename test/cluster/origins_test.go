@@ -23,11 +23,11 @@ func TestMovingIn(t *testing.T) {
 	c.Exec(c.Leader(), "CREATE TABLE events (n int, id bigserial PRIMARY KEY, note text)", "CREATE ROLE mover")
 	c.scenario(t, "origins answer as PostgreSQL's do", originsAreLikePostgreSQLs)
 	c.scenario(t, "origins are refused", originsAreRefused)
+	c.scenario(t, "subscribers get no echo", subscribersGetNoEcho)
 	c.scenario(t, "a transfer ends the applier", transferEndsApplier)
 	c.scenario(t, "the leader is killed", applierOutlivesLeader)
 	c.scenario(t, "a repair takes the position back", repairTakesPositionBack)
 	c.scenario(t, "a copy has the position", copyHasPosition)
-	c.scenario(t, "subscribers get no echo", subscribersGetNoEcho)
 	c.scenario(t, "a restore has the position", restoreHasPosition)
 	c.scenario(t, "objects named after Quorate", namesakes)
 	c.scenario(t, "beside shards", originsBesideShards)
@@ -233,7 +233,9 @@ func applierOutlivesLeader(t *testing.T, c *Cluster) {
 func repairTakesPositionBack(t *testing.T, c *Cluster) {
 	a := c.applyMore(c.Leader())
 	c.finish(a)
-	o := c.cutOff("SELECT pg_replication_origin_session_setup('pgcopydb'); " + strings.Join(a.next(), "; "))
+	// The commit does not wait. The question does, after which the applier would let its source forget the transaction.
+	o := c.cutOff("SET synchronous_commit = off; SELECT pg_replication_origin_session_setup('pgcopydb'); " + strings.Join(a.next(), "; ") +
+		"; SELECT pg_replication_origin_progress('pgcopydb', true)")
 	c.Do("heal", func(ctx context.Context) error { return c.Heal(ctx) })
 	o.recovered()
 	o.repaired()
@@ -281,6 +283,13 @@ func subscribersGetNoEcho(t *testing.T, c *Cluster) {
 		conn.Close(t.Context())
 	}
 	c.Exec(leader, "DROP PUBLICATION everything", "DELETE FROM events WHERE n = 0")
+	c.Eventually(time.Minute, "the feed has passed the applier's rows", func(ctx context.Context) error {
+		rows, err := c.FeedRows(ctx, leader, "main", "public", "events")
+		if err == nil && (len(rows) == 0 || rows[len(rows)-1]["note"] != "of the application") {
+			err = fmt.Errorf("it has %d rows", len(rows))
+		}
+		return err
+	})
 	if rows, err := c.FeedRows(t.Context(), leader, "main", "quorate", "origin"); err != nil || len(rows) > 0 {
 		t.Errorf("the feed has %d positions: %v", len(rows), err)
 	}

@@ -43,10 +43,10 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $list$
         (14, 'pg_replication_origin_drop', 'text', 'PERFORM', 'quorate.origin_drop($1)'),
         (15, 'pg_replication_origin_oid', 'text', 'RETURN', 'quorate.origin_oid($1)'),
         (16, 'pg_replication_origin_advance', 'text, pg_lsn', 'PERFORM', 'quorate.origin_advance($1, $2)'),
-        (17, 'pg_replication_origin_progress', 'text, boolean', 'RETURN', 'quorate.origin_progress($1)'),
+        (17, 'pg_replication_origin_progress', 'text, boolean', 'RETURN', 'quorate.origin_progress($1, $2)'),
         (18, 'pg_replication_origin_session_setup', 'text', 'PERFORM', 'quorate.origin_session_setup($1)'),
         (19, 'pg_replication_origin_session_reset', '', 'PERFORM', 'quorate.origin_xact_reset(), ORIGINAL'),
-        (20, 'pg_replication_origin_session_progress', 'boolean', 'RETURN', 'nullif(quorate.committed_position(quorate.session_origin()), ''0/0'')'),
+        (20, 'pg_replication_origin_session_progress', 'boolean', 'RETURN', 'quorate.reported_position(quorate.session_origin(), $1)'),
         (21, 'pg_replication_origin_xact_setup', 'pg_lsn, timestamptz', 'PERFORM', 'quorate.origin_xact_setup($1)'),
         (22, 'pg_replication_origin_xact_reset', '', 'PERFORM', 'quorate.origin_xact_reset()'),
         (23, 'pg_show_replication_origin_status', '', 'RETURN QUERY SELECT * FROM', 'quorate.origin_status()')) o (number, name, arguments, verb, call)

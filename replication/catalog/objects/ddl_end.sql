@@ -489,7 +489,7 @@ BEGIN
 
     made := quorate.classify_ddl(dropped);
     PERFORM quorate.fence_new_tables(tag, made.tables, made.temps OR made.ours);
-    IF tag IN ('GRANT', 'REVOKE', 'DROP OWNED', 'CREATE EXTENSION') THEN
+    IF tag IN ('GRANT', 'REVOKE', 'DROP OWNED', 'CREATE EXTENSION', 'ALTER EXTENSION') THEN
         PERFORM quorate.align_wrapped();
         IF tag NOT IN ('GRANT', 'REVOKE') OR quorate.may_grant_on_ours(tag, caller, context) THEN
             PERFORM quorate.hide_privileges();

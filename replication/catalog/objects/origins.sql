@@ -111,7 +111,7 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.check_origin_name(origin text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF origin ~ '/* ownname.Origin */' OR starts_with(origin, 'pg_') OR lower(origin) IN ('any', 'none') THEN
+    IF origin ~ '/* ownname.Origin */' OR starts_with(origin, 'pg_') OR lower(origin COLLATE "C") IN ('any', 'none') THEN
         RAISE reserved_name USING MESSAGE = format('replication origin name "%s" is reserved', origin),
             DETAIL = 'PostgreSQL reserves "any", "none" and names that begin with "pg_". Quorate reserves "quorate_" with 16 hexadecimal digits.';
     ELSIF octet_length(origin) > 512 THEN
@@ -233,7 +233,7 @@ CREATE UNLOGGED TABLE IF NOT EXISTS quorate.lone_position ();
 CREATE OR REPLACE FUNCTION quorate.refuse_lone_position() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF current_query() ~* '^\s*(commit|end)\M' OR current_setting('quorate.origin_before', true) = '' THEN
+    IF current_query() ~* '^\s*(commit|end)\M' COLLATE "C" OR current_setting('quorate.origin_before', true) = '' THEN
         RETURN NULL;
     ELSIF quorate.says(coalesce(current_query(), ''), '(^|;)\s*(commit|end|set\s+constraints)\M') OR EXISTS (
         SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation >= 16384 AND l.mode NOT IN ('AccessShareLock', 'RowShareLock')
@@ -289,27 +289,43 @@ BEGIN
     END IF;
 END $$;
 
+-- An applier whose commits do not wait asks for its position with flush = true, and then lets its source forget everything
+-- before that position. So the transaction that asks waits at its COMMIT until a majority has all earlier commits.
+CREATE OR REPLACE FUNCTION quorate.reported_position(origin text, flush boolean) RETURNS pg_lsn
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF flush AND current_setting('transaction_read_only') = 'off' AND NOT EXISTS (SELECT FROM quorate.shard) AND quorate.is_open() THEN
+        IF current_setting('synchronous_commit') IN ('off', 'local') THEN
+            PERFORM set_config('synchronous_commit', 'on', true);
+        END IF;
+        PERFORM quorate.pass('pg_replication_origin_progress()', 0), quorate_pg_logical_emit_message(true, 'quorate.local', '');
+    END IF;
+    RETURN nullif(quorate.committed_position(origin), '0/0');
+END $$;
+
 -- An applier that has lost its connection asks for its position while its last COMMIT may still wait for a majority. PostgreSQL
 -- would count that commit already. The row does not show it yet, so origin_progress waits for its outcome.
-CREATE OR REPLACE FUNCTION quorate.origin_progress(origin text) RETURNS pg_lsn
+CREATE OR REPLACE FUNCTION quorate.origin_progress(origin text, flush boolean) RETURNS pg_lsn
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     writer  xid := (SELECT o.xmax FROM quorate.origin o WHERE o.name = origin);
     waiting text[];
 BEGIN
     IF writer IS NULL AND starts_with(origin, 'pg_') THEN
-        RETURN quorate_pg_replication_origin_progress(origin, false); -- that of a subscription in a local database
+        RETURN quorate_pg_replication_origin_progress(origin, flush); -- that of a subscription in a local database
     ELSIF writer IS NULL THEN
         PERFORM quorate.refuse_origin(origin);
     END IF;
     WHILE NOT writer = '0' LOOP
+        PERFORM pg_stat_clear_snapshot();
         waiting := ARRAY(SELECT l.virtualtransaction FROM pg_locks l, pg_stat_get_activity(l.pid) a
                           WHERE l.relation = 'quorate.origin'::regclass AND l.mode = 'RowExclusiveLock' AND a.datid = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())
-                            AND (waiting IS NULL AND a.wait_event = 'SyncRep' OR l.virtualtransaction = ANY (waiting)));
+                            AND l.pid <> pg_backend_pid()
+                            AND coalesce(l.virtualtransaction = ANY (waiting), a.wait_event = 'SyncRep' OR a.state = 'active' AND a.query ~* '^\s*(commit|end)\M' COLLATE "C"));
         EXIT WHEN waiting = '{}';
         PERFORM pg_sleep(0.005);
     END LOOP;
-    RETURN nullif(quorate.committed_position(origin), '0/0');
+    RETURN quorate.reported_position(origin, flush);
 END $$;
 
 -- origin_status is pg_replication_origin_status. No position in this server's WAL belongs to a row.
