@@ -23,7 +23,7 @@ type shopper struct {
 	acknowledged []int64
 }
 
-func startShopper(t *testing.T, dsn string) *shopper {
+func startShopper(t *testing.T, dsn string, pause time.Duration) *shopper {
 	ctx, cancel := context.WithCancel(t.Context())
 	s := &shopper{cancel: cancel, ended: make(chan struct{})}
 	go func() {
@@ -33,7 +33,7 @@ func startShopper(t *testing.T, dsn string) *shopper {
 			if err != nil {
 				continue
 			}
-			for _, err = conn.Exec(ctx, "SET default_transaction_read_only = off"); err == nil; sleep(ctx, 20*time.Millisecond) {
+			for _, err = conn.Exec(ctx, "SET default_transaction_read_only = off"); err == nil; sleep(ctx, pause) {
 				var id int64
 				if err = conn.QueryRow(ctx, "WITH counted AS (UPDATE visits SET n = n + 1) INSERT INTO orders DEFAULT VALUES RETURNING id").Scan(&id); err == nil {
 					s.acknowledged = append(s.acknowledged, id)
@@ -90,7 +90,8 @@ func managedServer(t *testing.T) (old *postgres.Server, as func(role string) str
 	fill(t, t.Context(), as("dba"), "CREATE ROLE web LOGIN", "GRANT CONNECT ON DATABASE app TO web",
 		"CREATE TABLE orders (id bigserial PRIMARY KEY, at timestamptz DEFAULT now(), price float8 DEFAULT random())",
 		"CREATE TABLE visits AS SELECT 0 AS n", `CREATE TABLE "Odd name" (t int PRIMARY KEY) PARTITION BY RANGE (t)`, `CREATE TABLE part PARTITION OF "Odd name" DEFAULT`,
-		"INSERT INTO part VALUES (1)", "CREATE MATERIALIZED VIEW parts AS TABLE part", "GRANT ALL ON orders, orders_id_seq, visits TO web")
+		"INSERT INTO part VALUES (1)", "CREATE MATERIALIZED VIEW parts AS TABLE part", "GRANT ALL ON orders, orders_id_seq, visits TO web",
+		"ALTER TABLE visits ENABLE ROW LEVEL SECURITY", "CREATE POLICY counts ON visits TO web USING (true)")
 	return old, as
 }
 
@@ -113,10 +114,18 @@ func TestGuideToMovingIn(t *testing.T) {
 	}
 	stopFirst := func() { _ = first.Stop(context.Background(), syscall.SIGINT) } // the sandbox fails if it still runs
 	t.Cleanup(stopFirst)
-	before := startShopper(t, as("web"))
+	before := startShopper(t, as("web"), 20*time.Millisecond)
 	sh := startShell(t, "PATH="+first.BinDir+":/usr/bin:/bin", "PGHOST=127.0.0.1", fmt.Sprint("PGPORT=", first.Port), "PGUSER=postgres")
 	next("old='host=")
-	sh.run(fmt.Sprintf("old='%s' old_admin='%s' way_back_password=secret", as("dba"), as("postgres")))
+	admin := "postgres"
+	if canGrant, err := queryIn[bool](t.Context(), as(admin), "SELECT to_regrole('pg_create_subscription') IS NOT NULL"); err != nil {
+		t.Fatal(err)
+	} else if canGrant {
+		fill(t, t.Context(), as(admin), "GRANT pg_create_subscription TO dba")
+		admin = "dba"
+	}
+	sh.run(fmt.Sprintf("old='%s' old_admin='%s' way_back_password=secret", as("dba"), as(admin)))
+	sh.run(next("equal() {"))
 	sh.run(next("CREATE PUBLICATION"))
 	sh.run(next("CREATE SUBSCRIPTION move"))
 	awaitMoreOrders(t, first.DSN("app"))
@@ -138,7 +147,7 @@ func TestGuideToMovingIn(t *testing.T) {
 	}
 	sh.run(fmt.Sprintf(`cluster='host=127.0.0.1,127.0.0.1,127.0.0.1 port=%s dbname=app'; paxosctl() { %s/paxosctl --dir %s "$@"; }`, strings.Join(ports, ","), Binaries(t), dir))
 	sh.run(next("CREATE SUBSCRIPTION way_back"))
-	after := startShopper(t, c.GatewayAt("r3", "gateway", ""))
+	after := startShopper(t, c.GatewayAt("r3", "gateway", ""), 20*time.Millisecond)
 	for _, leader := range []string{"r2", "r1"} {
 		c.HandOver(leader)
 		awaitMoreOrders(t, old.DSN("app"))
@@ -150,6 +159,7 @@ func TestGuideToMovingIn(t *testing.T) {
 	sh.run(next("DROP SUBSCRIPTION way_back"))
 	wantOrders(t, as("web"), acknowledged)
 	fill(t, t.Context(), as("web"), "INSERT INTO orders DEFAULT VALUES")
+	next(`"$new"`) // TestPgcopydb runs these
 	if len(blocks) > 0 {
 		t.Errorf("these commands of the guide were not run: %q", blocks)
 	}

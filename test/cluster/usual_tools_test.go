@@ -13,7 +13,7 @@ import (
 // TestUsualMonitoring watches a cluster as a member of pg_monitor, whose sidecars have a role that is no superuser.
 func TestUsualMonitoring(t *testing.T) {
 	t.Parallel() // it mostly waits
-	c := Start(t, Options{Regions: 3, OrdinaryRole: true, SteadyLeader: true,
+	c := Start(t, Options{Regions: 3, OrdinaryRole: true, SteadyLeader: true, Backup: true,
 		Postgres: map[string]string{"shared_preload_libraries": "plpgsql,pg_stat_statements", "pg_stat_statements.track": "all", "log_statement": "mod"}})
 	leader := c.Leader()
 	follower := c.Others(leader)[0]
@@ -53,6 +53,7 @@ func TestUsualMonitoring(t *testing.T) {
 	c.Exec(leader, fmt.Sprintf("DO $$ BEGIN FOR i IN 1..%d LOOP PERFORM pg_current_xact_id(); ROLLBACK; END LOOP; END $$", ids), "INSERT INTO t VALUES (1)")
 	reached := query[int](c, leader, "SELECT xmin::text::int FROM t")
 	c.awaitValue([]string{follower}, "the ids of the leader", fmt.Sprintf("SELECT (pg_snapshot_xmax(pg_current_snapshot())::text::int >= %d)::int", reached), 1)
+	c.Backup(true)               // for which a sidecar runs pg_dump
 	time.Sleep(12 * time.Second) // two sleeps of the leader's statement, and longer than the queries' limit
 	for _, region := range c.Names {
 		const others = `SELECT coalesce(string_agg(left(query, 80), E'\n'), '') FROM pg_stat_statements
