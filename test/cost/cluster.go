@@ -40,9 +40,14 @@ type region struct {
 }
 
 // startCluster starts a sandbox. track is the value of pg_stat_statements.track.
-func startCluster(ctx context.Context, dir, program, track string) (_ *cluster, err error) {
-	s, err := sandbox.New(ctx, sandbox.Options{Dir: dir, Regions: new(3), QuorateBin: program,
-		PostgresSettings: map[string]string{"shared_preload_libraries": "plpgsql,pg_stat_statements", "pg_stat_statements.track": track, "autovacuum": "off", pgsession.ShowSetting: "on"}})
+func startCluster(ctx context.Context, dir, program, track string) (*cluster, error) {
+	return startWith(ctx, sandbox.Options{Dir: dir, QuorateBin: program}, track)
+}
+
+func startWith(ctx context.Context, o sandbox.Options, track string) (_ *cluster, err error) {
+	o.Regions = new(3)
+	o.PostgresSettings = map[string]string{"shared_preload_libraries": "plpgsql,pg_stat_statements", "pg_stat_statements.track": track, "autovacuum": "off", pgsession.ShowSetting: "on"}
+	s, err := sandbox.New(ctx, o)
 	if err != nil {
 		return nil, err
 	}

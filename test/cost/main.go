@@ -30,9 +30,10 @@ const (
 	migrationPart    = "migration"
 	furtherPart      = "further"
 	memoryPart       = "memory"
+	consumersPart    = "consumers"
 )
 
-var parts = []string{regionsPart, instructionsPart, furtherPart, migrationPart, memoryPart}
+var parts = []string{regionsPart, instructionsPart, furtherPart, migrationPart, memoryPart, consumersPart}
 
 // options are the flags.
 type options struct {
@@ -118,6 +119,11 @@ func run(ctx context.Context, o options) (err error) {
 	}
 	if o.counts(memoryPart) {
 		if err := inDirectory(func(dir string) error { return countMemory(ctx, dir, o.program, report) }); err != nil {
+			return err
+		}
+	}
+	if o.counts(consumersPart) {
+		if err := inDirectory(func(dir string) error { return countConsumers(ctx, dir, o.program, report) }); err != nil {
 			return err
 		}
 	}

@@ -64,11 +64,15 @@ func countMemory(ctx context.Context, dir, program string, report *report) (err 
 			}
 			for i, peak := range []float64{leader, follower} {
 				name := fmt.Sprintf("memory_%s_x%d_%s", l.name, times, []string{"leader", "follower"}[i])
-				report.addUnneeded(name, max(0, peak-float64(rowFactor*l.largestRow)), fmt.Sprintf("peak %.0f MB", peak))
+				reportPeak(report, name, peak, l.largestRow)
 			}
 		}
 	}
 	return c.keptLeader(ctx)
+}
+
+func reportPeak(report *report, name string, peak float64, largestRow int) {
+	report.addUnneeded(name, max(0, peak-float64(rowFactor*largestRow)), fmt.Sprintf("peak %.0f MB", peak))
 }
 
 // peaks returns the most megabytes that the leader's sidecar and any follower's have had during a load.
@@ -80,16 +84,22 @@ func (c *cluster) peaks(ctx context.Context, l load) (leader, follower float64, 
 		}
 		defer listener.Close(ctx)
 	}
+	return c.peaksDuring(func() error {
+		if _, err := c.client.Exec(ctx, "BEGIN;"+l.sql+insertRow+"; COMMIT"); err != nil {
+			return err
+		}
+		return errors.Join(c.awaitReplay(ctx), sleep(ctx, forwardedWithin))
+	})
+}
+
+func (c *cluster) peaksDuring(work func() error) (leader, follower float64, err error) {
 	for _, r := range c.regions {
 		const forgetPeak = "5"
 		if err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", r.SidecarPID), []byte(forgetPeak), 0); err != nil {
 			return 0, 0, err
 		}
 	}
-	if _, err := c.client.Exec(ctx, "BEGIN;"+l.sql+insertRow+"; COMMIT"); err != nil {
-		return 0, 0, err
-	}
-	if err := errors.Join(c.awaitReplay(ctx), sleep(ctx, forwardedWithin)); err != nil {
+	if err := work(); err != nil {
 		return 0, 0, err
 	}
 	peaks := make([]float64, len(c.regions))

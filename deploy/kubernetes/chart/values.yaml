@@ -49,7 +49,7 @@ postgres:
 
 sidecar:
   image: ""            # by default quorate:VERSION, from make image
-  resources: {}        # likewise cpu: 100m and memory: 256Mi. A limit must allow 256Mi plus three times the largest row
+  resources: {}        # likewise cpu: 100m and memory: 256Mi. A limit must allow 256Mi (384Mi with feed or backups) plus three times the largest row
   storage: 10Gi        # for the log
 
 gateway:
