@@ -73,8 +73,9 @@ type game struct {
 	further  bool          // the workloads play in a further database
 	duration time.Duration // for which it begins rounds
 
-	short  bool // it leaves out the kinds of faults that can take minutes: safeguardKinds, and those with wider targets
-	spoils bool // it ends with corruptions that the checks must notice
+	short   bool // it leaves out the kinds of faults that can take minutes: safeguardKinds, and those with wider targets
+	packets bool // its links carry packets, and its faults are packetKinds
+	spoils  bool // it ends with corruptions that the checks must notice
 }
 
 // TestChaos is the suite: a seed decides which features are used, and which faults come. It ends at the first
@@ -198,7 +199,13 @@ func (g game) start(t *testing.T) *run {
 		logDirs = mountLogDisks(t, g.features.regions(), o.Settings)
 		o.AllowStops = true // see checkStops
 	}
+	if g.packets {
+		delete(o.Settings, "capture.fragment_bytes_max") // large entries are what holds up a narrow link
+	}
 	r := startUnderFaults(t, o)
+	if g.packets {
+		r.joinPackets(t, g.seed)
+	}
 	if r.further = g.further; g.further {
 		r.Cluster = r.InFurther(homeDatabase)
 	}
@@ -319,7 +326,7 @@ func (r *run) inflictAll(ctx context.Context, p plan, begun time.Time) bool {
 // inflict does one fault of a plan. It returns an error if the fault did not come about.
 func (r *run) inflict(ctx context.Context, f fault) error {
 	var k kind
-	for _, k = range withWiderTargets(slices.Concat(kinds, safeguardKinds, shardKinds, memberKinds, pointKinds(r.features), clockKinds, diskKinds, gatewayKinds, spaceKinds)) {
+	for _, k = range withWiderTargets(slices.Concat(kinds, safeguardKinds, shardKinds, memberKinds, pointKinds(r.features), clockKinds, diskKinds, gatewayKinds, spaceKinds, packetKinds)) {
 		if k.name == f.kind {
 			break
 		}

@@ -146,16 +146,24 @@ func (on features) possibleKinds() []kind {
 // is empty, it returns the seed's half of the possible kinds, with one that is certain to come about.
 func kindsOf(seed uint64, on features, only string) []kind {
 	if only != "" {
-		return slices.DeleteFunc(on.possibleKinds(), func(k kind) bool {
-			return !slices.ContainsFunc(strings.Split(only, ","), func(word string) bool { return strings.Contains(k.name, word) })
-		})
+		return kindsNamed(on.possibleKinds(), only)
 	}
 	certain := certainKinds[seed%uint64(len(certainKinds))]
 	return slices.DeleteFunc(on.possibleKinds(), func(k kind) bool { return k.name != certain && !switchesOn(seed, k.name) })
 }
 
+// kindsNamed returns the kinds whose names contain one of some words, which commas separate.
+func kindsNamed(all []kind, words string) []kind {
+	return slices.DeleteFunc(slices.Clone(all), func(k kind) bool {
+		return !slices.ContainsFunc(strings.Split(words, ","), func(word string) bool { return strings.Contains(k.name, word) })
+	})
+}
+
 // kinds returns the kinds of faults of a game.
 func (g game) kinds(only string) []kind {
+	if g.packets {
+		return kindsNamed(packetKinds, only)
+	}
 	return slices.DeleteFunc(kindsOf(g.seed, g.features, only), func(k kind) bool {
 		return g.short && only == "" && (plainName(k.name) != k.name || hasKind(safeguardKinds, k.name))
 	})

@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/test/cluster"
+	"quorate/test/packets"
 )
 
 // run is one shard of a cluster, with its workloads.
@@ -51,6 +52,7 @@ type journal struct {
 	logDirs map[string]string // by region, of the other logs that have disks of their own
 
 	subscriber *cluster.Subscriber // nil: none
+	network    *packets.Network    // nil: relays join the regions
 
 	values atomic.Int64 // every value written is another one
 
@@ -311,6 +313,9 @@ func workloads(r *run) []workload {
 		if r.features.has(w.feature) && (!w.mainOnly || r.shard == mainShard) {
 			all = append(all, w.make())
 		}
+	}
+	if r.network != nil && r.shard == mainShard {
+		all = append(all, newFiles())
 	}
 	return all
 }

@@ -86,6 +86,9 @@ func passedOn() (flags []string) {
 
 // command returns the command that plays the game again. By default, make chaos adds further kinds of faults.
 func (g game) command() string {
+	if g.packets {
+		return fmt.Sprintf("go test ./test/chaos -timeout 0 -run '^TestPackets$' -chaos.packets -chaos.seed=%d -chaos.duration=%v -chaos.features=%v -chaos.only=%q", g.seed, g.duration, g.features, *only)
+	}
 	flags := []string{"-chaos.features=" + g.features.String(), "-chaos.database=" + g.database(), fmt.Sprint("-chaos.points=", *withPoints), fmt.Sprint("-chaos.disks=", *withDisks)}
 	for _, f := range passedOn() {
 		if strings.Contains(f, " ") {

@@ -28,7 +28,7 @@ func (k kind) lasts() bool {
 
 // comesAlone reports whether no other fault may begin or end while one of this kind comes about.
 func (k kind) comesAlone() bool {
-	return hasKind(growthKinds, plainName(k.name))
+	return hasKind(growthKinds, plainName(k.name)) || k.name == lossOfPower
 }
 
 // trySpare kills the leader if the cluster says that it could do without. It waits until the faults that do not last
