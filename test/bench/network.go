@@ -3,8 +3,10 @@ package main
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"strconv"
 	"time"
@@ -12,7 +14,13 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox"
+	"quorate/test/eventually"
 	"quorate/test/packets"
+)
+
+var (
+	congestion  = flag.String("network-congestion", "", "part network: only this algorithm of congestion control")
+	lossyRounds = flag.Int("network-rounds", 0, "part network: the turns on each link that loses packets; 0: as planned")
 )
 
 // uploadGrace is what an upload and a pause may take beyond their share of the peer's time.
@@ -29,7 +37,10 @@ type linked struct {
 // algorithm of congestion control.
 func (b *bench) network(ctx context.Context) error {
 	algorithms := []string{"bbr", "cubic"}
-	if b.short {
+	switch {
+	case *congestion != "":
+		algorithms = []string{*congestion}
+	case b.short:
 		algorithms = algorithms[:1]
 	}
 	for _, algorithm := range algorithms {
@@ -48,6 +59,7 @@ func (b *bench) networkUnder(ctx context.Context, algorithm string) error {
 			return err
 		}
 		defer network.Close()
+		network.SpreadThree() // first, because the kernel remembers a connection's shortest round trip
 		both[i].network = network
 	}
 	dir := filepath.Join(b.dir, "network-"+algorithm)
@@ -62,6 +74,11 @@ func (b *bench) networkUnder(ctx context.Context, algorithm string) error {
 	if err == nil {
 		err = both[0].network.Join(d)
 	}
+	if err == nil {
+		err = eventually.Poll(ctx, time.Minute, eventually.Pause{Min: time.Second, Max: time.Second}, func(context.Context) error {
+			return both[0].network.Connects([]string{"r1", "r2", "r3"})
+		})
+	}
 	if err != nil {
 		return err
 	}
@@ -70,13 +87,7 @@ func (b *bench) networkUnder(ctx context.Context, algorithm string) error {
 		return err
 	}
 	defer q.stop()
-	for i, r := range q.relays {
-		if err := both[1].network.Route("r"+strconv.Itoa(i+2), first, int(netip.MustParseAddrPort(r.Addr()).Port()), q.primary.Port); err != nil {
-			return err
-		}
-		r.Reset()
-	}
-	if err := errors.Join(c.leadFirst(ctx), exec1(ctx, q.dsn(), "ALTER SYSTEM SET wal_compression = on"), exec1(ctx, q.dsn(), "SELECT pg_reload_conf()")); err != nil {
+	if err := errors.Join(c.leadFirst(ctx), q.join(ctx, both[1].network)); err != nil {
 		return err
 	}
 	both[0].dsn, both[0].settle, both[1].dsn, both[1].settle = c.dsn(), c.settle, q.dsn(), q.settle
@@ -84,7 +95,9 @@ func (b *bench) networkUnder(ctx context.Context, algorithm string) error {
 		if err := exec1(ctx, one.dsn, insertTable+"; CREATE TABLE files (id bigserial PRIMARY KEY, body bytea); CREATE TABLE small (n int)"); err != nil {
 			return err
 		}
-		one.network.SpreadThree()
+	}
+	if err := b.linkUse(ctx, both[0], "network_"+algorithm+"_20mbit_use"); err != nil {
+		return err
 	}
 	for _, l := range []struct {
 		name      string
@@ -101,11 +114,52 @@ func (b *bench) networkUnder(ctx context.Context, algorithm string) error {
 	return nil
 }
 
+// join has the standbys connect through a network instead of their relays, and compresses their pages.
+func (q *quorumCommit) join(ctx context.Context, network *packets.Network) error {
+	file := filepath.Join(q.primary.DataDir(), "pg_hba.conf")
+	rules, err := os.ReadFile(file)
+	if err == nil { // the network gives each standby another address of loopback
+		err = os.WriteFile(file, append(rules, "\nhost replication all 127.0.0.0/8 trust\n"...), 0o600)
+	}
+	if err = errors.Join(err, exec1(ctx, q.dsn(), "ALTER SYSTEM SET wal_compression = on"), exec1(ctx, q.dsn(), "SELECT pg_reload_conf()")); err != nil {
+		return err
+	}
+	for i, r := range q.relays {
+		if err := network.Route("r"+strconv.Itoa(i+2), first, int(netip.MustParseAddrPort(r.Addr()).Port()), q.primary.Port); err != nil {
+			return err
+		}
+		r.Reset()
+	}
+	return q.awaitQuorum(ctx, len(q.relays))
+}
+
+// linkUse reports how much of a narrow link one large value uses, from the first megabyte on the link to the commit.
+func (b *bench) linkUse(ctx context.Context, one linked, name string) error {
+	const mbit = 20
+	one.network.Shape(packets.Link{Mbit: mbit})
+	carried := func() int64 { return one.network.Carried(first, "r2") }
+	before, uploaded := carried(), make(chan error, 1)
+	go func() { uploaded <- exec1(ctx, one.dsn, packets.Upload(1, 20_000)) }()
+	for carried() < before+1<<20 && len(uploaded) == 0 {
+		time.Sleep(10 * time.Millisecond)
+	}
+	before, began := carried(), time.Now()
+	if err := <-uploaded; err != nil {
+		return err
+	}
+	used := float64(carried()-before) * 8 / 1e6 / time.Since(began).Seconds()
+	b.report.add(figure{name: name, quorate: used, peer: mbit, target: ">=0.8", unit: "Mbit/s", peerIs: "the rate of the link"})
+	return one.settle(ctx)
+}
+
 // onLink reports the medians of several turns, because losses are random.
 func (b *bench) onLink(ctx context.Context, both [2]linked, name string, link packets.Link, megabytes int) error {
 	rounds, seconds := 5, 10
 	if b.short {
 		rounds, seconds = 1, 4
+	}
+	if link.Loss > 0 && *lossyRounds > 0 {
+		rounds = *lossyRounds
 	}
 	var uploads, pauses, rates, tails [2][]float64
 	for range rounds {
@@ -131,6 +185,8 @@ func (b *bench) onLink(ctx context.Context, both [2]linked, name string, link pa
 			}
 			uploads[i], pauses[i] = append(uploads[i], took.Seconds()), append(pauses[i], pause.Seconds())
 			rates[i], tails[i] = append(rates[i], full.perSecond), append(tails[i], millis(percentile(paced.latencies, 0.99)))
+			b.progress("%s, %s: upload %.1f s, pause %.1f s, %.0f tps, p99 %.0f ms, load average %s", name, []string{"quorate", "peer"}[i],
+				took.Seconds(), pause.Seconds(), full.perSecond, tails[i][len(tails[i])-1], loadAverage())
 		}
 	}
 	add := func(what string, v [2][]float64, target, unit string) {
