@@ -55,6 +55,14 @@ func TestWornServers(t *testing.T) {
 		t.Errorf("paxosctl verify does not name the database:\n%s", out)
 	}
 
+	// In SJIS, 能 and 表 end with a backslash.
+	japanese, err := pgx.Connect(t.Context(), c.GatewayDSN())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer japanese.Close(t.Context())
+	must(t, japanese, "SET client_encoding = SJIS", "CREATE DATABASE \x94\\", "ALTER DATABASE \x94\\ RENAME TO \x95\\", "DROP DATABASE \x95\\")
+
 	c.KillNow(leader, sandbox.Both)
 	next := c.Leader(c.Others(leader)...)
 	c.Exec(next, "INSERT INTO orders DEFAULT VALUES")

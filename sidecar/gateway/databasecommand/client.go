@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"slices"
+	"sync/atomic"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -36,6 +37,8 @@ type client struct {
 	up                  pgwire.Stream
 	statements, portals named
 	batched             bool // a statement has run since the last Sync, and its transaction goes on
+
+	encoding atomic.Pointer[clientEncoding] // The reader of the server's messages sets it.
 }
 
 // named has the commands of those statements or portals that have any.
@@ -85,7 +88,7 @@ func (x *client) follow(head []byte, whole bool) (runs []sqltext.DatabaseCommand
 		if !whole || len(head) > textBytesMax {
 			return nil
 		}
-		return sqltext.DatabaseCommands(text)
+		return sqltext.DatabaseCommands(x.encoding.Load().read(text))
 	}
 	switch head[0] {
 	case pgwire.Query:
@@ -205,7 +208,7 @@ func (c *Conn) prepareAll(ctx context.Context, commands []sqltext.DatabaseComman
 		prepared, err := c.prepare(ctx, command)
 		if err != nil {
 			endAll(held)
-			return nil, outcome{refusal: errorResponse(err, "ERROR")}
+			return nil, outcome{refusal: c.errorResponse(err, "ERROR")}
 		}
 		if result.warning, result.finish = prepared.Warning, prepared.Finish; prepared.End != nil {
 			held = append(held, hold{command: command, end: prepared.End})
@@ -215,7 +218,7 @@ func (c *Conn) prepareAll(ctx context.Context, commands []sqltext.DatabaseComman
 }
 
 // errorResponse returns the message for a refusal.
-func errorResponse(err error, severity string) []byte {
+func (c *Conn) errorResponse(err error, severity string) []byte {
 	const objectNotInPrerequisiteState = "55000"
 	m := pgproto3.ErrorResponse{Severity: severity, SeverityUnlocalized: severity, Code: objectNotInPrerequisiteState,
 		Message: "the sidecar could not prepare this command", Detail: err.Error(), Hint: "The command was not run. Try again, and see paxosctl status if it fails again."}
@@ -223,5 +226,5 @@ func errorResponse(err error, severity string) []byte {
 		m.Code, m.Message, m.Detail, m.Hint = refused.Code, refused.Message, refused.Detail, refused.Hint
 	}
 	b, _ := m.Encode(nil) // only a message of gigabytes fails
-	return b
+	return c.client.encoding.Load().write(b)
 }

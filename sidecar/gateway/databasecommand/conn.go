@@ -69,10 +69,14 @@ type hold struct {
 	end     func()
 }
 
-// Watch wraps the connection of a session.
-func Watch(conn net.Conn, prepare PrepareFunc) *Conn {
+// Watch wraps the connection of a session. greeting has the messages that the server has sent at the login.
+func Watch(conn net.Conn, greeting []byte, prepare PrepareFunc) *Conn {
 	c := &Conn{Conn: conn, prepare: prepare, status: tracker.Idle}
 	c.changed = sync.NewCond(&c.mu)
+	pgwire.KeepMessages(greeting, func(kind byte, body []byte) bool {
+		c.client.noteEncoding(kind, body)
+		return false
+	})
 	return c
 }
 

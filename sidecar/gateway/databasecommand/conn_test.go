@@ -46,7 +46,7 @@ func newScene(t *testing.T, server *postgres.Server, pieces bool) *scene {
 	if pieces {
 		session.Conn = bytewise{session.Conn.(*net.TCPConn)}
 	}
-	s.conn = Watch(session.Conn, func(_ context.Context, c sqltext.DatabaseCommand) (Prepared, error) {
+	s.conn = Watch(session.Conn, nil, func(_ context.Context, c sqltext.DatabaseCommand) (Prepared, error) {
 		switch c.Name {
 		case "refused":
 			return Prepared{}, &pgconn.PgError{Code: "0A000", Message: "not this one"}

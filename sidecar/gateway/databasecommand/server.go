@@ -49,7 +49,7 @@ func (c *Conn) isClosed() bool {
 
 // wantedOfServer needs mu.
 func (c *Conn) wantedOfServer(kind byte) int {
-	if kind == pgwire.ReadyForQuery || kind == pgwire.ErrorResponse && c.last.refusal != nil {
+	if kind == pgwire.ReadyForQuery || kind == pgwire.ParameterStatus || kind == pgwire.ErrorResponse && c.last.refusal != nil {
 		return textBytesMax
 	}
 	return 0
@@ -69,10 +69,11 @@ func (c *Conn) received(b []byte) []byte {
 		if kind := head[0]; kind != pgwire.DataRow && kind != pgwire.CopyData {
 			if err := c.finishCommand(kind); err != nil {
 				over, c.failed = append(over, c.finishLocked()...), true
-				b = slices.Concat(b[:at], errorResponse(err, "FATAL"))
+				b = slices.Concat(b[:at], c.errorResponse(err, "FATAL"))
 				at = len(b)
 				break
 			}
+			c.client.noteEncoding(kind, head[pgwire.HeaderBytes:])
 			instead := c.reword(head, whole)
 			over = c.finished(over, head)
 			if instead != nil {

@@ -301,7 +301,7 @@ func (a *localAttempt) loginAt(ctx context.Context, address pgserver.ClientAddre
 	b.Greeting = append(b.Greeting, lostMarkers(a.local.prober.Report())...)
 	b.Greeting = append(b.Greeting, a.target.markers()...)
 	if !pgwire.IsReplication(a.request.Parameters) {
-		conn = databasecommand.Watch(conn, commands{local: a.local, key: b.Key, database: a.target.name, writes: a.request.Writes}.prepare)
+		conn = databasecommand.Watch(conn, b.Greeting, commands{local: a.local, key: b.Key, database: a.target.name, writes: a.request.Writes}.prepare)
 	}
 	if b.tag != 0 {
 		b.routines = a.local.routines(ctx, a.target.id)
