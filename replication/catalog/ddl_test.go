@@ -117,7 +117,7 @@ func replaysToTheSameSchema(t *testing.T, s *postgres.Server) {
 	}
 	postgrestest.Exec(t, own, "CREATE ROLE app", "GRANT CREATE ON DATABASE from_here TO app", "GRANT CREATE ON DATABASE to_there TO app")
 	replay := postgrestest.Connect(t, s, "to_there")
-	postgrestest.Exec(t, replay, "SELECT pg_replication_origin_create('quorate_main')", "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('quorate_main')",
+	postgrestest.Exec(t, replay, "SET quorate.sidecar = on", "SELECT pg_replication_origin_create('quorate_main')", "SELECT pg_replication_origin_session_setup('quorate_main')",
 		"SET session_replication_role = replica")
 
 	for _, sql := range []string{

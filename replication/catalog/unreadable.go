@@ -32,9 +32,10 @@ type sharedText struct {
 // SharedTexts are the texts of the shared catalogs at one time.
 type SharedTexts map[sharedText]string
 
-// listSharedTexts returns bytes, which the server does not check.
+// listSharedTexts returns bytes, which the server does not check. It must cover each shared catalog that globals.Query reads texts from.
 const listSharedTexts = `SELECT 'role', oid, 0::oid, namesend(rolname) FROM pg_authid
 	UNION ALL SELECT 'database', oid, 0, namesend(datname) FROM pg_database
+	UNION ALL SELECT 'parameter', oid, 0, textsend(parname) FROM pg_parameter_acl
 	UNION ALL SELECT 'comment', objoid, classoid, textsend(description) FROM pg_shdescription
 	UNION ALL SELECT 'setting', setrole, setdatabase, textsend(v) FROM pg_db_role_setting, unnest(setconfig) v`
 
@@ -116,6 +117,9 @@ func (at sharedText) restore(ctx context.Context, conn *pgx.Conn, text []byte, o
 			if old == nil {
 				run("DO $$ BEGIN DROP ROLE " + standIn + "; EXCEPTION WHEN dependent_objects_still_exist THEN END $$")
 			}
+		case "parameter": // It has a row only while somebody has a privilege on it.
+			run("DELETE FROM pg_shdepend WHERE classid = 'pg_parameter_acl'::regclass AND objid = $1", at.id)
+			run("DELETE FROM pg_parameter_acl WHERE oid = $1", at.id)
 		case "comment":
 			run("DELETE FROM pg_shdescription WHERE objoid = $1 AND classoid = $2 AND $3::text IS NULL", at.id, at.sub, old)
 			run("UPDATE pg_shdescription SET description = $3 WHERE objoid = $1 AND classoid = $2", at.id, at.sub, old)

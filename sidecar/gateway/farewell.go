@@ -91,7 +91,8 @@ func unconfirmed(region string) *refusal.Error {
 // struckDown is what the server says itself, unless the session waits in a COMMIT.
 func struckDown(region string) *refusal.Error {
 	r := ending(refusal.CodeAdminShutdown, "terminating connection due to administrator command")
-	r.Hint = "Region " + region + " ends sessions that call nextval for a sequence of a shard led elsewhere, and all sessions when it stops leading."
+	r.Hint = "Region " + region + " ends sessions that call nextval for a sequence of a shard led elsewhere or that store a name or setting of a role which is not UTF-8, " +
+		"and all sessions when it stops leading. Its sidecar's log has the reason."
 	return r
 }
 

@@ -23,7 +23,7 @@ func TestWornServers(t *testing.T) {
 	further := c.In("Größe")
 	further.Exec(leader, "CREATE TABLE sizes AS SELECT 1 AS id")
 
-	const roles = `SELECT string_agg(concat_ws(' ', rolname, rolconfig, shobj_description(oid, 'pg_authid')), '; ' ORDER BY rolname) FROM pg_roles WHERE oid >= 16384`
+	const roles = `SELECT string_agg(concat_ws(' ', rolname, rolconfig, shobj_description(oid, 'pg_authid'), (SELECT count(*) FROM pg_parameter_acl)), '; ' ORDER BY rolname) FROM pg_roles WHERE oid >= 16384`
 	want := query[string](c, leader, roles)
 	rolesAreBack := func(region string) {
 		t.Helper()
@@ -37,7 +37,8 @@ func TestWornServers(t *testing.T) {
 	}
 	for _, region := range []string{leader, c.other(leader)} {
 		rolesAreBack(region)
-		for _, command := range []string{"ALTER ROLE app SET search_path = maße", "CREATE ROLE jürgen", "ALTER ROLE app RENAME TO äpp", "COMMENT ON ROLE app IS 'ü'"} {
+		for _, command := range []string{"ALTER ROLE app SET search_path = maße", "CREATE ROLE jürgen", "ALTER ROLE app RENAME TO äpp", "COMMENT ON ROLE app IS 'ü'",
+			"GRANT SET ON PARAMETER app.größe TO app"} {
 			conn, err := pgx.Connect(t.Context(), pgserver.WithDatabase(c.DSN(region), "postgres"))
 			if err != nil {
 				t.Fatal(err)
