@@ -21,6 +21,9 @@ func TestEncodingsAreReadAsTheServerDoes(t *testing.T) {
 	for _, name := range slices.DeleteFunc(names, func(name string) bool { return slices.Contains(unknown, name) }) {
 		tried := 0
 		for _, letter := range "ößšłğжαשبก表能한" {
+			if name == "BIG5" && letter == 'ж' { // Its variants disagree on Cyrillic and kana, as that page says too.
+				continue
+			}
 			var written []byte
 			if conn.QueryRow(t.Context(), "SELECT convert_to($1, $2)", string(letter), name).Scan(&written) != nil {
 				continue
