@@ -41,10 +41,14 @@ const listSharedTexts = `SELECT 'role', oid, 0::oid, namesend(rolname) FROM pg_a
 
 // SharedTexts reads them as they are without the commits that wait.
 func (c *Committed) SharedTexts(ctx context.Context) (SharedTexts, error) {
+	return readSharedTexts(ctx, c.Exporter)
+}
+
+func readSharedTexts(ctx context.Context, conn *pgx.Conn) (SharedTexts, error) {
 	texts := SharedTexts{}
 	var at sharedText
 	var text []byte
-	rows, _ := c.Exporter.Query(ctx, listSharedTexts)
+	rows, _ := conn.Query(ctx, listSharedTexts)
 	_, err := pgx.ForEachRow(rows, []any{&at.kind, &at.id, &at.sub, &text}, func() error {
 		if at.setting = ""; at.kind == "setting" {
 			at.setting, _, _ = strings.Cut(string(text), "=")
@@ -56,6 +60,26 @@ func (c *Committed) SharedTexts(ctx context.Context) (SharedTexts, error) {
 		return nil, fmt.Errorf("read the names and settings of roles and databases: %w", err)
 	}
 	return texts, nil
+}
+
+// Unreadable describes the texts of the shared catalogs that are not UTF-8. The sidecar does not connect to a server that has
+// any, so UndoUnreadable meets only those that were written since.
+func Unreadable(ctx context.Context, conn *pgx.Conn) (found []string, err error) {
+	texts, err := readSharedTexts(ctx, conn)
+	for at, text := range texts {
+		if !utf8.ValidString(text) {
+			found = append(found, at.describe(text))
+		}
+	}
+	slices.Sort(found)
+	return found, err
+}
+
+func (at sharedText) describe(text string) string {
+	if at.kind == "setting" {
+		text = at.setting // Its value may be a secret.
+	}
+	return fmt.Sprintf("%s %q", at.kind, text)
 }
 
 // EndInOtherEncodings terminates those sessions with these waiting commits whose databases are not in UTF8.
@@ -84,23 +108,21 @@ func (c *Committed) UndoUnreadable(ctx context.Context, before SharedTexts) (fou
 			continue
 		}
 		var old *string
-		if was, had := before[at]; had && utf8.ValidString(was) {
+		was, existed := before[at]
+		if existed && utf8.ValidString(was) {
 			old = &was
 		}
-		if at.kind == "setting" {
-			found = append(found, fmt.Sprintf("setting %q", at.setting)) // its value may be a secret
-		} else {
-			found = append(found, fmt.Sprintf("%s %q", at.kind, text))
-		}
-		if err := at.restore(ctx, c.Exporter, []byte(text), old); err != nil {
+		found = append(found, at.describe(text))
+		if err := at.restore(ctx, c.Exporter, []byte(text), old, existed); err != nil {
 			return found, fmt.Errorf("undo %s, which is not UTF-8: %w", found[len(found)-1], err)
 		}
 	}
 	return found, nil
 }
 
-// restore writes to the catalogs, because no command can name such an object. old is nil if the text is new.
-func (at sharedText) restore(ctx context.Context, conn *pgx.Conn, text []byte, old *string) (err error) {
+// restore writes to the catalogs, because no command can name such an object. old is nil if the text is new, or if its commit
+// has not waited. A role that may have existed under another name is never dropped.
+func (at sharedText) restore(ctx context.Context, conn *pgx.Conn, text []byte, old *string, existed bool) (err error) {
 	standIn := fmt.Sprint("quorate_unreadable_", at.id)
 	return pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
 		run := func(sql string, args ...any) {
@@ -114,7 +136,7 @@ func (at sharedText) restore(ctx context.Context, conn *pgx.Conn, text []byte, o
 			run("UPDATE pg_database SET datname = coalesce($2::text, $3) WHERE oid = $1", at.id, old, standIn)
 		case "role":
 			run("UPDATE pg_authid SET rolname = coalesce($2::text, $3), rolcanlogin = rolcanlogin AND $2 IS NOT NULL WHERE oid = $1", at.id, old, standIn)
-			if old == nil {
+			if !existed {
 				run("DO $$ BEGIN DROP ROLE " + standIn + "; EXCEPTION WHEN dependent_objects_still_exist THEN END $$")
 			}
 		case "parameter": // It has a row only while somebody has a privilege on it.

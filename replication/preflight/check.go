@@ -111,6 +111,15 @@ func Check(ctx context.Context, conn *pgx.Conn, o CheckOptions) (ServerInfo, []P
 		add(true, "recovery", "the server is a physical standby", "use its primary, or promote it")
 	}
 
+	unreadable, err := catalog.Unreadable(ctx, conn)
+	if err != nil {
+		return fail(problemUnreadable, err)
+	}
+	if len(unreadable) > 0 {
+		add(true, problemUnreadable, "these texts of roles or databases are not UTF-8, so they cannot be replicated: "+strings.Join(unreadable[:min(len(unreadable), 10)], ", "),
+			"connect to the database of another encoding that has stored them, and change them to ASCII; then you can change them back in a database in UTF8")
+	}
+
 	settings, err := readSettings(ctx, conn)
 	if err != nil {
 		return fail("settings", err)
@@ -325,4 +334,6 @@ func checkNeighbours(ctx context.Context, conn *pgx.Conn, info ServerInfo, scrat
 }
 
 // convertToUTF8 says how a database gets that encoding. PostgreSQL cannot change the one that it has.
-const convertToUTF8 = "dump it with pg_dump --encoding=UTF8, restore that into a database that you create with TEMPLATE template0 ENCODING 'UTF8', and drop the old one"
+const convertToUTF8 = "dump it with pg_dump --encoding=UTF8, restore that into a database that you create with TEMPLATE template0 ENCODING 'UTF8', and drop the old one when the copy is complete (docs/guides/databases.md#other-encodings)"
+
+const problemUnreadable = "shared_encoding"

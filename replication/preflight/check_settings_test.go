@@ -167,3 +167,21 @@ func TestLoginTriggersThatWrite(t *testing.T) {
 		t.Errorf("guarded, and yet told: %+v", p)
 	}
 }
+
+// A server's own roles must not be taken for the work of a command that is to be undone.
+func TestCheckOfRolesInAnotherEncoding(t *testing.T) {
+	t.Parallel()
+	s := postgrestest.Start(t, nil)
+	own := sidecar(t, s)
+	postgrestest.Exec(t, own, "CREATE DATABASE legacy TEMPLATE template0 ENCODING 'LATIN1' LOCALE 'C'")
+	legacy := postgrestest.Connect(t, s, "legacy")
+	postgrestest.Exec(t, legacy, "SET client_encoding = UTF8", "CREATE ROLE müller", "ALTER ROLE müller SET search_path = größe")
+	if p := found(t, s)["shared_encoding"]; !p.InService().Fatal || !strings.HasSuffix(p.Text, `role "m\xfcller", setting "search_path"`) {
+		t.Errorf("with a name and a setting in LATIN1: %+v", p)
+	}
+	postgrestest.Exec(t, legacy, "ALTER ROLE müller RESET search_path", "ALTER ROLE müller RENAME TO mueller")
+	postgrestest.Exec(t, own, "ALTER ROLE mueller RENAME TO müller")
+	if p, is := found(t, s)["shared_encoding"]; is {
+		t.Errorf("after the advice was followed: %+v", p)
+	}
+}

@@ -26,6 +26,7 @@ var effects = map[string]Effect{
 	problemFileError:          Endangers,
 	problemAfterRestart:       Endangers,
 	"output_plugin_libraries": Looms, // a running stream has loaded its plugin
+	problemUnreadable:         Looms, // a region that is connected sets a new one back
 }
 
 // Effect returns what the problem means for a region in service.
