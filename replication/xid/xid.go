@@ -1,14 +1,14 @@
 // Package xid reads a server's counter of transaction ids, and moves it forward.
 //
-// PostgreSQL has no command for that, so ids are used up: each by a subtransaction of a transaction that is
-// rolled back at once. That writes one record to the WAL, and waits for no disk and no standby. With a transaction for
-// each id, the statistics of the database would show almost nothing but rollbacks.
+// PostgreSQL has no command for that, so ids are used up by transactions that change nothing. Each id writes one record
+// to the WAL, and waits for no disk and no standby. The transactions commit, because monitoring takes rollbacks for errors.
 // All ids here include the epoch, as xid8 does.
 //
 // What is always true:
 //
 //   - Advance leaves the counter at its goal, not beyond, unless other sessions take ids too. So
 //     two servers that follow each other do not drive each other up.
+//   - Advance commits no id below LostBelow.
 //   - Advance takes no id while a database is so old that wraparound would come near.
 //
 // The counter belongs to the server, so the connection may be to any of its databases.
@@ -81,9 +81,43 @@ const askOldest = `SELECT datname, age(datfrozenxid), least(current_setting('aut
 // StepMax is how many ids one call of Advance uses up at most: less than 0.1 s of work.
 const StepMax = 8192
 
+// LostBelow returns, for a new session, the end of the ids that a crash of its server may have lost. Clients may know such
+// an id, and would take a later commit under it for their own. A crash loses about one for each session.
+func LostBelow(ctx context.Context, conn *pgx.Conn) (end uint64, err error) {
+	if err := conn.QueryRow(ctx, "SELECT ("+askNext+") + 2 * current_setting('max_connections')::int").Scan(&end); err != nil {
+		return 0, fmt.Errorf("read the next transaction id: %w", err)
+	}
+	return end, nil
+}
+
+// The two ways to use up ids. Their arguments are the last id, and the command that ends a transaction.
+const (
+	// byTransactions has a transaction for each id, whose record leaves the server idle: see wal.ChangesNothing.
+	byTransactions = `DO $$ BEGIN WHILE pg_current_xact_id() < '%d' LOOP %[2]s; END LOOP; %[2]s; END $$`
+	// bySubtransactions gives all ids but one to subtransactions that are rolled back, which no statistics count. A crash loses
+	// many ids if commits do not wait, and this leaves them aborted. Its records look like a change of the catalogs, so
+	// it is only for steps of more than fewMax ids, and only for nearCrash ids beyond LostBelow.
+	bySubtransactions = `DO $$ BEGIN
+		SET LOCAL synchronous_commit = off;
+		DECLARE
+			needed CONSTANT int := %d - pg_current_xact_id()::text::bigint;
+		BEGIN
+			FOR id IN 2..needed LOOP -- the block around the loop takes the first
+				BEGIN PERFORM pg_logical_emit_message(true, 'quorate.local', ''); EXCEPTION WHEN division_by_zero THEN NULL; END;
+			END LOOP;
+			IF needed = 1 THEN PERFORM pg_logical_emit_message(true, 'quorate.local', ''); END IF;
+			RAISE division_by_zero;
+		EXCEPTION WHEN division_by_zero THEN NULL;
+		END;
+		%s;
+	END $$`
+	fewMax    = 64
+	nearCrash = 4 * StepMax
+)
+
 // Advance moves the counter towards goal by at most StepMax, and returns the id that the server
-// assigns next.
-func Advance(ctx context.Context, conn *pgx.Conn, goal uint64) (next uint64, err error) {
+// assigns next. lostBelow is what LostBelow has returned for the session.
+func Advance(ctx context.Context, conn *pgx.Conn, goal, lostBelow uint64) (next uint64, err error) {
 	if next, err = Next(ctx, conn); err != nil || next >= goal {
 		return next, err
 	}
@@ -96,13 +130,14 @@ func Advance(ctx context.Context, conn *pgx.Conn, goal uint64) (next uint64, err
 		return next, &oldest
 	}
 	goal = min(goal, next+StepMax)
-	useUp := fmt.Sprintf(`DO $$ BEGIN
-		FOR id IN 1..%d - pg_current_xact_id()::text::bigint LOOP
-			BEGIN PERFORM pg_logical_emit_message(true, 'quorate.local', ''); EXCEPTION WHEN division_by_zero THEN NULL; END;
-		END LOOP;
-		ROLLBACK;
-	END $$`, goal-1)
-	if _, err := conn.Exec(ctx, useUp); err != nil {
+	useUp, end := byTransactions, "COMMIT"
+	if goal-next > fewMax && next < lostBelow+nearCrash {
+		useUp = bySubtransactions
+	}
+	if next < lostBelow {
+		end = "ROLLBACK"
+	}
+	if _, err := conn.Exec(ctx, fmt.Sprintf(useUp, goal-1, end)); err != nil {
 		return next, fmt.Errorf("use up transaction ids: %w", err)
 	}
 	return goal, nil

@@ -25,7 +25,7 @@ func advanceTo(t *testing.T, conn *pgx.Conn, goal uint64) {
 	t.Helper()
 	for next := uint64(0); next < goal; {
 		var err error
-		if next, err = Advance(t.Context(), conn, goal); err != nil {
+		if next, err = Advance(t.Context(), conn, goal, 0); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -49,7 +49,7 @@ func TestCounter(t *testing.T) {
 	t.Run("it stops exactly at the goal", func(t *testing.T) {
 		postgrestest.Exec(t, conn, "SET default_transaction_read_only = on")
 		defer postgrestest.Exec(t, conn, "RESET default_transaction_read_only")
-		for _, distance := range []uint64{0, 1, 2, StepMax, StepMax + 1} {
+		for _, distance := range []uint64{0, 1, 2, fewMax, fewMax + 1, StepMax, StepMax + 1} {
 			goal := take(t, conn) + 1 + distance
 			advanceTo(t, conn, goal)
 			if id := take(t, conn); id != goal {
@@ -58,11 +58,29 @@ func TestCounter(t *testing.T) {
 		}
 	})
 
+	t.Run("it rolls back only where a crash may have lost ids", func(t *testing.T) {
+		lostBelow, err := LostBelow(t.Context(), conn)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, step := range []struct{ distance, committed uint64 }{{3, 0}, {StepMax, 0}, {3, 3}, {StepMax, 1}, {StepMax, 1}, {StepMax, 1}, {StepMax, 1}, {100, 100}} {
+			first := take(t, conn) + 1
+			next, err := Advance(t.Context(), conn, first+step.distance, lostBelow)
+			var committed uint64
+			if err == nil {
+				err = conn.QueryRow(t.Context(), "SELECT count(*) FROM generate_series($1::int8, $2) id WHERE pg_xact_status(id::text::xid8) = 'committed'", first, next-1).Scan(&committed)
+			}
+			if err != nil || committed != step.committed {
+				t.Errorf("%+v: %d ids have committed, %v", step, committed, err)
+			}
+		}
+	})
+
 	t.Run("it pauses before wraparound", func(t *testing.T) {
 		postgrestest.Exec(t, conn, "CREATE DATABASE neglected",
 			"UPDATE pg_database SET datfrozenxid = '3000000000' WHERE datname = 'neglected'")
 		before := take(t, conn)
-		_, err := Advance(t.Context(), conn, before+100)
+		_, err := Advance(t.Context(), conn, before+100, 0)
 		if old, ok := errors.AsType[*AgeError](err); !ok || old.Database != "neglected" {
 			t.Errorf("got %v, want an AgeError", err)
 		}

@@ -57,7 +57,7 @@ func TestUsualMonitoring(t *testing.T) {
 	time.Sleep(12 * time.Second) // two sleeps of the leader's statement, and longer than the queries' limit
 	for _, region := range c.Names {
 		const others = `SELECT coalesce(string_agg(left(query, 80), E'\n'), '') FROM pg_stat_statements
-			WHERE toplevel AND query !~ 'pg_stat_statements|^SET default_transaction_read_only = off$|FOR i IN|INTO t|FROM t|pg_snapshot_xmax\(pg_current_snapshot\(\)\)::text::int|^-- ping'`
+			WHERE toplevel AND query !~ 'pg_stat_statements|^SET default_transaction_read_only = |FOR i IN|INTO t|FROM t|pg_snapshot_xmax\(pg_current_snapshot\(\)\)::text::int|^-- ping'`
 		if seen := query[string](c, region, others); seen != "" {
 			t.Errorf("pg_stat_statements in %s has:\n%s", region, seen)
 		}
@@ -70,7 +70,7 @@ func TestUsualMonitoring(t *testing.T) {
 		await(region, role, region == leader)
 		await(region, strings.Replace(long, "1 minute", "1 second", 1), false)
 	}
-	if n := query[int](c, follower, rollbacks) - rolledBack; n > ids/100 {
+	if n := query[int](c, follower, rollbacks) - rolledBack; n > ids/50 { // the first ids after a start are rolled back
 		t.Errorf("%s has rolled back %d transactions for %d ids", follower, n, ids)
 	}
 

@@ -362,22 +362,27 @@ func (k *Keeper) Problem() (text, fix string) {
 
 // server is the Keeper's connection, which is opened again after an error.
 type server struct {
-	connect func(context.Context) (*pgx.Conn, error)
-	conn    *pgx.Conn
+	connect   func(context.Context) (*pgx.Conn, error)
+	conn      *pgx.Conn
+	lostBelow uint64 // see xid.LostBelow; a crash ends the connection
 }
 
 func (s *server) advance(ctx context.Context, goal uint64) (next uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, stepWithin)
 	defer cancel()
 	if s.conn != nil {
-		if next, err = xid.Advance(ctx, s.conn, goal); !s.conn.IsClosed() {
+		if next, err = xid.Advance(ctx, s.conn, goal, s.lostBelow); !s.conn.IsClosed() {
 			return next, err
 		}
 	}
 	if s.conn, err = s.connect(ctx); err != nil {
 		return 0, err
 	}
-	return xid.Advance(ctx, s.conn, goal)
+	if s.lostBelow, err = xid.LostBelow(ctx, s.conn); err != nil {
+		s.close()
+		return 0, err
+	}
+	return xid.Advance(ctx, s.conn, goal, s.lostBelow)
 }
 
 func (s *server) close() {

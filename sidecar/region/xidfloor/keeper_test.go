@@ -112,7 +112,7 @@ func (r *region) use(t testing.TB, n uint64) uint64 {
 	t.Helper()
 	next, err := xid.Next(t.Context(), r.conn)
 	for goal := next + n; err == nil && next < goal; {
-		next, err = xid.Advance(t.Context(), r.conn, goal)
+		next, err = xid.Advance(t.Context(), r.conn, goal, goal)
 	}
 	if err != nil {
 		t.Fatal(err)
