@@ -6,6 +6,7 @@
 # tests of PostgreSQL's drivers need, `setup.sh browser` Chromium, for those of the console,
 # `setup.sh pgbackrest` and `setup.sh pgbouncer` the peers of benchmarks, `setup.sh valgrind`
 # the tool with which `make cost` counts instructions, `setup.sh plpgsql_check` that of test/sqlcheck,
+# `setup.sh pgcopydb` and `setup.sh pglogical` the tools with which tests move a database in,
 # and `setup.sh locales` the locales of the tests' worn servers.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -158,27 +159,35 @@ if [ "${1:-}" = valgrind ] && ! command -v valgrind >/dev/null; then
 	"${as_root[@]}" apt-get install -y -q --no-install-recommends valgrind
 fi
 
-# install_plpgsql_check installs the extension for Debian's server. It never upgrades that server, which may be running.
-install_plpgsql_check() {
+# install_module TARGET MODULE [PACKAGE] installs a module for Debian's server. It never upgrades that server, which may be running.
+install_module() {
 	local servers=(/usr/lib/postgresql/*/bin/postgres) major packages plan
 	if [ ! -x "${servers[-1]}" ] || ! command -v apt-get >/dev/null; then
-		echo "setup: plpgsql_check needs PostgreSQL from Debian's packages, so test/sqlcheck will go without it" >&2
+		echo "setup: $1 needs PostgreSQL from Debian's packages, so it is not installed" >&2
 		return
 	fi
 	major=$(cut -d/ -f5 <<<"${servers[-1]}")
-	packages=(--no-install-recommends --no-upgrade "postgresql-$major" "postgresql-$major-plpgsql-check")
-	become_root plpgsql_check plpgsql_check
-	echo "setup: installing plpgsql_check"
+	packages=(--no-install-recommends --no-upgrade "postgresql-$major" "postgresql-$major-$2" "${@:3}")
+	become_root "$1" "$1"
+	echo "setup: installing $1"
 	"${as_root[@]}" apt-get update -q
 	plan=$(LC_ALL=C apt-get install --simulate "${packages[@]}")
 	if grep -E '^Inst (postgresql|libpq)[^ ]* \[' <<<"$plan" >&2; then
-		complain "postgresql-$major-plpgsql-check would upgrade these packages: stop your servers, and install it yourself"
+		complain "postgresql-$major-$2 would upgrade these packages: stop your servers, and install it yourself"
 	fi
 	"${as_root[@]}" apt-get install -y -q "${packages[@]}"
 }
 
 if [ "${1:-}" = plpgsql_check ] && ! compgen -G '/usr/lib/postgresql/*/lib/plpgsql_check.so' >/dev/null; then
-	install_plpgsql_check
+	install_module plpgsql_check plpgsql-check
+fi
+
+if [ "${1:-}" = pglogical ] && ! compgen -G '/usr/lib/postgresql/*/lib/pglogical.so' >/dev/null; then
+	install_module pglogical pglogical
+fi
+
+if [ "${1:-}" = pgcopydb ] && ! { command -v pgcopydb && compgen -G '/usr/lib/postgresql/*/lib/wal2json.so'; } >/dev/null; then
+	install_module pgcopydb wal2json pgcopydb
 fi
 
 # install_locale compiles a locale into a directory of its own, which the system's locale-gen leaves alone.

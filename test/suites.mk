@@ -160,7 +160,7 @@ step-short-decoding:
 	@$(call have_run,Decoding)
 
 # WITHOUT names steps to leave out.
-RELEASE_STEPS := generating many-statements further-statements differential-mutants values newer-values mixed-values parity decoding race-units race-bubbles race-servers release chart tools pools applications clients upgrades versions many-groups speed chaos network stalls chaos-mutants
+RELEASE_STEPS := generating many-statements further-statements differential-mutants values newer-values mixed-values parity decoding race-units race-bubbles race-servers release chart tools pools applications clients pgcopydb pglogical upgrades versions many-groups speed chaos network stalls chaos-mutants
 test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, applications, PostgreSQL 16 to 19, and upgrades from all released commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
@@ -195,6 +195,12 @@ step-applications:
 	@$(GO_TEST) -timeout 60m ./test/applications -applications
 step-clients:
 	@$(GO_TEST) -timeout 30m ./test/clients -clients
+step-pgcopydb:
+	@deploy/setup.sh pgcopydb
+	@$(GO_TEST) -timeout 20m -run '^TestPgcopydb$$' ./test/cluster -pgcopydb=pgcopydb
+step-pglogical:
+	@deploy/setup.sh pglogical
+	@$(GO_TEST) -timeout 5m -run '^TestSubscriptionOfPglogicalIsRefused$$' ./replication/catalog
 step-upgrades:
 	@$(GO_TEST) -timeout 60m ./test/upgrade -upgrade.release
 step-many-groups:

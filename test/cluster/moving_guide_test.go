@@ -106,6 +106,7 @@ func TestGuideToMovingIn(t *testing.T) {
 		block, blocks = blocks[0], blocks[1:]
 		return block
 	}
+	programs := Binaries(t) // before prepareWith, which has a time limit
 	old, as := managedServer(t)
 	var first *postgres.Server
 	dir, supervisor := prepareWith(t, func(_ context.Context, server *postgres.Server) { first = server }, "r1")
@@ -145,7 +146,7 @@ func TestGuideToMovingIn(t *testing.T) {
 		_, port, _ := net.SplitHostPort(r.Address("gateway"))
 		ports = append(ports, port)
 	}
-	sh.run(fmt.Sprintf(`cluster='host=127.0.0.1,127.0.0.1,127.0.0.1 port=%s dbname=app'; paxosctl() { %s/paxosctl --dir %s "$@"; }`, strings.Join(ports, ","), Binaries(t), dir))
+	sh.run(fmt.Sprintf(`cluster='host=127.0.0.1,127.0.0.1,127.0.0.1 port=%s dbname=app'; paxosctl() { %s/paxosctl --dir %s "$@"; }`, strings.Join(ports, ","), programs, dir))
 	sh.run(next("CREATE SUBSCRIPTION way_back"))
 	after := startShopper(t, c.GatewayAt("r3", "gateway", ""), 20*time.Millisecond)
 	for _, leader := range []string{"r2", "r1"} {

@@ -35,6 +35,7 @@ func TestCondition(t *testing.T) {
 		spare               int
 	}{
 		{func(regions) {}, ConditionOK, "healthy", "", 1},
+		{func(r regions) { r[1].Health, r[1].Problems = "starting", health.Kinds{health.Starting} }, ConditionStarting, "not complete in r2", "paxosctl status --watch", 1},
 		{func(r regions) { r[0].Health, r[0].Problems = "ok, but", health.Kinds{health.WriterSlowed} }, ConditionOK, "healthy", "", 1},
 		{func(r regions) { r[0].Problems = health.Kinds{health.WriterSlowed, "of_a_newer_version"} }, ConditionAttention, "a problem in r1", "paxosctl doctor", 1},
 		{func(r regions) { r[1].Health = "ok, but" }, ConditionAttention, "a problem in r2", "paxosctl doctor", 1},

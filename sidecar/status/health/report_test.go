@@ -28,6 +28,15 @@ func TestEveryProblemIsTold(t *testing.T) {
 	}
 }
 
+func TestStartingIsNotOK(t *testing.T) {
+	var r Report
+	r.Add(ReplayLag, Of("replay is slow", ""))
+	r.Add(Starting, Of("it is starting", ""))
+	if got := r.String(); got != "it is starting; replay is slow" {
+		t.Errorf("HEALTH is %q", got)
+	}
+}
+
 func TestBoardOrdersByKind(t *testing.T) {
 	var b Board
 	now := time.Now()
