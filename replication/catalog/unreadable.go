@@ -33,11 +33,14 @@ type sharedText struct {
 type SharedTexts map[sharedText]string
 
 // listSharedTexts returns bytes, which the server does not check. It must cover each shared catalog that globals.Query reads texts from.
-const listSharedTexts = `SELECT 'role', oid, 0::oid, namesend(rolname) FROM pg_authid
+// A database in another encoding is never replicated, so its own comment and settings may be in that encoding.
+const listSharedTexts = `WITH local AS (SELECT oid FROM pg_database WHERE encoding <> pg_char_to_encoding('UTF8'))
+	SELECT 'role', oid, 0::oid, namesend(rolname) FROM pg_authid
 	UNION ALL SELECT 'database', oid, 0, namesend(datname) FROM pg_database
 	UNION ALL SELECT 'parameter', oid, 0, textsend(parname) FROM pg_parameter_acl
 	UNION ALL SELECT 'comment', objoid, classoid, textsend(description) FROM pg_shdescription
-	UNION ALL SELECT 'setting', setrole, setdatabase, textsend(v) FROM pg_db_role_setting, unnest(setconfig) v`
+		WHERE classoid = 'pg_authid'::regclass OR classoid = 'pg_database'::regclass AND objoid NOT IN (TABLE local)
+	UNION ALL SELECT 'setting', setrole, setdatabase, textsend(v) FROM pg_db_role_setting, unnest(setconfig) v WHERE setrole <> 0 OR setdatabase NOT IN (TABLE local)`
 
 // SharedTexts reads them as they are without the commits that wait.
 func (c *Committed) SharedTexts(ctx context.Context) (SharedTexts, error) {

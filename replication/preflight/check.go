@@ -117,7 +117,8 @@ func Check(ctx context.Context, conn *pgx.Conn, o CheckOptions) (ServerInfo, []P
 	}
 	if len(unreadable) > 0 {
 		add(true, problemUnreadable, "these texts of roles or databases are not UTF-8, so they cannot be replicated: "+strings.Join(unreadable[:min(len(unreadable), 10)], ", "),
-			"connect to the database of another encoding that has stored them, and change them to ASCII; then you can change them back in a database in UTF8")
+			"connect to the database of another encoding that has stored them, with PGOPTIONS='-c default_transaction_read_only=off -c synchronous_commit=local', "+
+				"and change them to ASCII; then you can change them back in a database in UTF8")
 	}
 
 	settings, err := readSettings(ctx, conn)

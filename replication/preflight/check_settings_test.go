@@ -175,7 +175,8 @@ func TestCheckOfRolesInAnotherEncoding(t *testing.T) {
 	own := sidecar(t, s)
 	postgrestest.Exec(t, own, "CREATE DATABASE legacy TEMPLATE template0 ENCODING 'LATIN1' LOCALE 'C'")
 	legacy := postgrestest.Connect(t, s, "legacy")
-	postgrestest.Exec(t, legacy, "SET client_encoding = UTF8", "CREATE ROLE müller", "ALTER ROLE müller SET search_path = größe")
+	postgrestest.Exec(t, legacy, "SET client_encoding = UTF8", "CREATE ROLE müller", "ALTER ROLE müller SET search_path = größe",
+		"ALTER DATABASE legacy SET search_path = maße", "COMMENT ON DATABASE legacy IS 'für Tests'") // These two are never sent.
 	if p := found(t, s)["shared_encoding"]; !p.InService().Fatal || !strings.HasSuffix(p.Text, `role "m\xfcller", setting "search_path"`) {
 		t.Errorf("with a name and a setting in LATIN1: %+v", p)
 	}
