@@ -213,6 +213,9 @@ func (c *Commit) write(w io.Writer, r *entry.Reader) error {
 
 // statement returns a change as SQL, with a line's end.
 func statement(c *entry.Change) string {
+	if (c.Op == entry.Insert || c.Op == entry.Update || c.Op == entry.Delete) && c.Relation.IsOrigins() {
+		return "-- a change of a replication origin: its applier brings this transaction again, if its source still has it\n"
+	}
 	switch c.Op {
 	case entry.Insert:
 		var names, values []string

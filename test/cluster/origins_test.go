@@ -183,12 +183,17 @@ func originsAreRefused(t *testing.T, c *Cluster) {
 
 	must(t, conn, "SELECT pg_replication_origin_session_setup('granted')")
 	wantRefusal(t, conn.PgConn(), "SELECT pg_replication_origin_xact_setup('0/5', now())", "25P01")
+	wantRefusal(t, conn.PgConn(), "BEGIN; COMMIT; SELECT pg_replication_origin_xact_setup('0/5', now())", "25P01")
+	earlier := c.Connect(leader)
+	must(t, earlier, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT pg_replication_origin_progress('granted', false)")
 	_, err := conn.Exec(t.Context(), "SELECT pg_replication_origin_xact_setup($1, now())", "0/5")
 	wantCode(t, "a position outside a transaction, by the extended protocol", err, "25P01")
 	must(t, conn, "SELECT pg_replication_origin_xact_setup('0/6', now()); INSERT INTO events VALUES (0)",
 		"BEGIN", "SELECT pg_replication_origin_xact_setup('0/7', now())", "/* nothing but the position */ COMMIT",
 		"BEGIN", "SELECT pg_replication_origin_xact_setup('0/8', now())", "ROLLBACK")
 	wantRow(t, conn.PgConn(), "SELECT pg_replication_origin_session_progress(true)", "0/7")
+	wantRefusal(t, earlier.PgConn(), "SELECT pg_replication_origin_progress('granted', false)", "40001")
+	must(t, earlier, "ROLLBACK")
 	must(t, conn, "SELECT pg_replication_origin_session_reset()", "SELECT pg_replication_origin_drop('granted')")
 
 	// An origin of the server, as an earlier version has left it.

@@ -233,9 +233,9 @@ CREATE UNLOGGED TABLE IF NOT EXISTS quorate.lone_position ();
 CREATE OR REPLACE FUNCTION quorate.refuse_lone_position() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF current_query() ~* '^\s*(commit|end)\M' COLLATE "C" OR current_setting('quorate.origin_before', true) = '' THEN
+    IF current_query() ~* '^\s*(commit|end)[\s;]*$' COLLATE "C" OR current_setting('quorate.origin_before', true) = '' THEN
         RETURN NULL;
-    ELSIF quorate.says(coalesce(current_query(), ''), '(^|;)\s*(commit|end|set\s+constraints)\M') OR EXISTS (
+    ELSIF quorate.says(coalesce(current_query(), ''), '(^|;)\s*(commit|end|set\s+constraints)\M(?!.*origin_xact_setup)') OR EXISTS (
         SELECT FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.relation >= 16384 AND l.mode NOT IN ('AccessShareLock', 'RowShareLock')
            AND NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = l.relation AND c.relnamespace IN ('quorate'::regnamespace, 'pg_toast'::regnamespace))) THEN
         RETURN NULL;
@@ -294,6 +294,11 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.reported_position(origin text, flush boolean) RETURNS pg_lsn
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+    IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable')
+       AND quorate.is_replaced(coalesce((SELECT o.xmax FROM quorate.origin o WHERE o.name = origin), '0')) THEN
+        RAISE serialization_failure USING MESSAGE = format('replication origin "%s" has moved since the snapshot of this transaction', origin),
+            HINT = 'Repeat the transaction, or ask under READ COMMITTED.';
+    END IF;
     IF flush AND current_setting('transaction_read_only') = 'off' AND NOT EXISTS (SELECT FROM quorate.shard) AND quorate.is_open() THEN
         IF current_setting('synchronous_commit') IN ('off', 'local') THEN
             PERFORM set_config('synchronous_commit', 'on', true);
