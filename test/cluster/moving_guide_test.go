@@ -91,6 +91,7 @@ func managedServer(t *testing.T) (old *postgres.Server, as func(role string) str
 		"CREATE TABLE orders (id bigserial PRIMARY KEY, at timestamptz DEFAULT now(), price float8 DEFAULT random())",
 		"CREATE TABLE visits AS SELECT 0 AS n", `CREATE TABLE "Odd name" (t int PRIMARY KEY) PARTITION BY RANGE (t)`, `CREATE TABLE part PARTITION OF "Odd name" DEFAULT`,
 		"INSERT INTO part VALUES (1)", "CREATE MATERIALIZED VIEW parts AS TABLE part", "GRANT ALL ON orders, orders_id_seq, visits TO web",
+		"CREATE TABLE deferred (n int PRIMARY KEY DEFERRABLE)", "CREATE SEQUENCE unused", "ALTER SEQUENCE unused RESTART 5000",
 		"ALTER TABLE visits ENABLE ROW LEVEL SECURITY", "CREATE POLICY counts ON visits TO web USING (true)")
 	return old, as
 }
@@ -128,6 +129,7 @@ func TestGuideToMovingIn(t *testing.T) {
 	sh.run(fmt.Sprintf("old='%s' old_admin='%s' way_back_password=secret", as("dba"), as(admin)))
 	sh.run(next("equal() {"))
 	sh.run(next("CREATE PUBLICATION"))
+	fill(t, t.Context(), as("dba"), "UPDATE deferred SET n = 1")
 	sh.run(next("CREATE SUBSCRIPTION move"))
 	awaitMoreOrders(t, first.DSN("app"))
 	sh.run(next("pg_terminate_backend"))
@@ -136,6 +138,7 @@ func TestGuideToMovingIn(t *testing.T) {
 		t.Errorf("the comparison misses a changed row: %s", out)
 	}
 	sh.run(next("DROP SUBSCRIPTION move"))
+	sh.run(`[ "$(psql app -Atc "SELECT nextval('unused')")" = 5000 ]`)
 	next("systemctl start quorate")
 	stopFirst()
 	c := startPrepared(t, dir, supervisor)
