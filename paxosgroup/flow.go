@@ -379,15 +379,19 @@ type run struct {
 
 func entrySize(e *Entry) int { return flowEntryBytes + len(e.Payload) }
 
-// gather returns what was proposed from a slot on, as much as one Accept carries.
+// gather returns what was proposed from a slot on, as much as one Accept carries. A large entry ends it. Otherwise
+// most of the window would be answered at once and sent at once, and the link would rest for a round trip each time.
 func (r *Replica) gather(first Slot) run {
 	t := r.lead.tail.entries
 	invariant(len(t) > 0 && t[0].Slot <= first && t[len(t)-1].Slot == r.lead.next-1, "slot %d is to be sent up to %d and is not at hand", first, r.lead.next-1)
 	t = t[first-t[0].Slot:]
 	size, n := 0, 0
 	for n < len(t) && n < acceptSlotsMax && size < acceptBytesMax {
-		size += entrySize(&t[n].Entry)
-		n++
+		w := entrySize(&t[n].Entry)
+		size += w
+		if n++; w >= flowLargeBytes {
+			break
+		}
 	}
 	return run{entries: t[:n:n], size: size}
 }

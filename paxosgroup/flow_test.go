@@ -285,3 +285,16 @@ func TestFarFollowersNeedNotFetch(t *testing.T) {
 		}
 	}
 }
+
+func TestLargeEntryEndsAnAccept(t *testing.T) {
+	var r Replica
+	for i, size := range []int{10, flowLargeBytes, flowLargeBytes, 10, 10} {
+		r.lead.tail.add(SlotEntry{Slot: Slot(i + 1), Entry: Entry{Payload: make([]byte, size)}})
+	}
+	r.lead.next = 6
+	for first, want := range map[Slot]int{1: 2, 3: 1, 4: 2} {
+		if got := len(r.gather(first).entries); got != want {
+			t.Errorf("the Accept from slot %d has %d entries, want %d", first, got, want)
+		}
+	}
+}

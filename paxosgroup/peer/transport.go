@@ -81,7 +81,7 @@ type Config struct {
 	QueueMessagesMax int // a peer's; 0 means 65536
 	QueueBytesMax    int // a peer's; 0 means 64 MiB
 	BulkBytesMax     int // a peer's, of what goes by the stream for bulk; 0 means 16 MiB
-	FrameBytesMax    int // from which a frame is not filled further; 0 means 4 MiB
+	FrameBytesMax    int // from which a frame is not filled further; 0 means 256 KiB
 }
 
 const (
@@ -94,8 +94,8 @@ const (
 	queueMessagesDefault = 1 << 16
 	queueBytesDefault    = 64 << 20
 	bulkBytesDefault     = 16 << 20
-	bulkPromiseMin       = 64 << 10 // a larger Promise is bulk
-	frameBytesDefault    = 4 << 20
+	bulkPromiseMin       = 64 << 10  // a larger Promise is bulk
+	frameBytesDefault    = 256 << 10 // no message of a frame is answered before all of it has arrived
 	receiveBytesMax      = 64 << 20
 	streamWindowBytes    = 8 << 20
 	replyWindowBytes     = 64 << 10
