@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -76,6 +77,34 @@ func (a *addressing) viewOf(cmd *cobra.Command, shard string, enough func([]stat
 	return v, nil
 }
 
+// completeLags asks the leader for the lag of the regions that hear no leader, because these do not know what they lack.
+// Without its answer, their own figures stay.
+func (a *addressing) completeLags(cmd *cobra.Command, shard string, v *admin.ClusterStatus) {
+	cutOff := func(r admin.RegionStatus) bool { return r.LagSlots > 0 && r.Problems.Has(health.NoLeader) }
+	if v.Leader == "" || !slices.ContainsFunc(v.Regions, cutOff) {
+		return
+	}
+	endpoints, err := a.endpoints(cmd)
+	if err != nil {
+		return
+	}
+	ofLeader := func(answer statusAnswer) bool { return answer.err == nil && answer.value.Region == v.Leader }
+	enough := func(answers []statusAnswer) bool { return slices.ContainsFunc(answers, ofLeader) }
+	answers := ask(cmd.Context(), endpoints, enough, func(ctx context.Context, c adminpb.AdminClient) (admin.ClusterStatus, error) {
+		s, err := c.Status(ctx, &adminpb.StatusRequest{All: true, Shard: shard})
+		return admin.StatusFromProto(s), err
+	})
+	leader := slices.IndexFunc(answers, ofLeader)
+	if leader < 0 {
+		return
+	}
+	for _, seen := range answers[leader].value.Regions {
+		if i := slices.IndexFunc(v.Regions, func(r admin.RegionStatus) bool { return r.Name == seen.Name && cutOff(r) }); i >= 0 {
+			v.Regions[i].Lag = max(v.Regions[i].Lag, seen.Lag)
+		}
+	}
+}
+
 func statusCommand(a *addressing) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
@@ -103,6 +132,7 @@ The exit code is 0 even if a region is down or none leads; paxosctl leader tells
 		if err != nil {
 			return err
 		}
+		a.completeLags(cmd, *shard, &v)
 		if backups, _, err := a.backups(cmd); err == nil {
 			v.Backup = &backups
 		}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -77,6 +78,20 @@ func TestFollowerBehindANarrowLink(t *testing.T) {
 	s.Eventually(time.Minute, "no lag", func(context.Context) error {
 		if lag := s.metric("r3", "quorate_replay_lag_seconds"); lag > 1 {
 			return fmt.Errorf("%.1f s", lag)
+		}
+		return nil
+	})
+}
+
+func TestLagOfARegionThatIsCutOff(t *testing.T) {
+	onlyWithAll(t)
+	s := start(t, "cubic", cluster.Options{})
+	s.Shape(packets.Link{MTU: 1300}, "r3")
+	s.upload(s.client("r1"), 1, 200)
+	s.Eventually(time.Minute, "a lag in paxosctl status", func(context.Context) error {
+		said, err := s.Paxosctl("status")
+		if !regexp.MustCompile(`(?m)^r3 .* slots?, ([5-9]|\d\d)\.\d s`).MatchString(said) {
+			return fmt.Errorf("%s, %v", said, err)
 		}
 		return nil
 	})

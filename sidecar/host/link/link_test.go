@@ -123,6 +123,13 @@ func TestStateOfAHistory(t *testing.T) {
 		{"a burst is not a full link", func(age int) sample { return sample{Counters: busy, full: age < 5} }, State{Rate: 250_000}},
 		{"full", func(age int) sample { return sample{Counters: busy, full: age < 10} }, State{Rate: 250_000, Full: true}},
 		{"lossy", func(int) sample { return sample{Counters: lossy} }, State{Rate: 250_000, Loss: 0.05}},
+		{"a burst overflows the queue", func(age int) sample {
+			if age%10 < 3 {
+				return sample{Counters: lossy, full: age%10 > 0}
+			}
+			return sample{Counters: busy}
+		}, State{Rate: 250_000}},
+		{"full and lossy", func(int) sample { return sample{Counters: lossy, full: true} }, State{Rate: 250_000, Loss: 0.05, Full: true}},
 		{"late answers are no loss", func(int) sample { return sample{Counters: lossy, needless: 10} }, State{Rate: 250_000}},
 		{"one break", func(age int) sample { return sample{choked: max(0, 4-10*age)} }, State{}},
 		{"a wrong MTU", func(age int) sample { return sample{choked: age % 3 / 2} }, State{DropsLarge: true}},

@@ -1,6 +1,9 @@
 package link
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // SampleEvery is the interval for which the limits here are made.
 const SampleEvery = time.Second
@@ -67,6 +70,8 @@ const (
 const (
 	// lostMin is the least number of lost segments that makes a share.
 	lostMin = 8
+	// burstSegments in a sample are more than heartbeats and a few small commits need.
+	burstSegments = 64
 	// chokedMin is more than the connections that one break can end. One between replicas is opened again
 	// within 2.5 s, so a wrong MTU stays above this number even if only one connection has had large packets.
 	chokedMin = 5
@@ -84,16 +89,25 @@ func (h *history) add(s sample) {
 
 func (h history) last(n int) history { return h[max(0, len(h)-n):] }
 
+// loss returns the share of lost segments. TCP finds a link's rate by overflowing its queue, so the losses around a burst
+// are no fault of the link. They count only if the link stays full.
+func (h history) loss(staysFull bool) float64 {
+	burst := func(x sample) bool { return x.full && x.Segments >= burstSegments }
+	var segments, retransmitted, needless uint64
+	for i, x := range h {
+		if staysFull || i > 0 && !slices.ContainsFunc(h[i-1:min(i+2, len(h))], burst) { // the oldest may be the end of one
+			segments, retransmitted, needless = segments+x.Segments, retransmitted+x.Retransmitted, needless+x.needless
+		}
+	}
+	if retransmitted < needless+lostMin || segments == 0 {
+		return 0
+	}
+	return min(1, float64(retransmitted-needless)/float64(segments))
+}
+
 func (h history) state() (s State) {
 	if len(h) < 2 {
 		return s
-	}
-	var segments, retransmitted, needless uint64
-	for _, x := range h {
-		segments, retransmitted, needless = segments+x.Segments, retransmitted+x.Retransmitted, needless+x.needless
-	}
-	if retransmitted >= needless+lostMin && segments > 0 {
-		s.Loss = min(1, float64(retransmitted-needless)/float64(segments))
 	}
 	full, choked := 0, 0
 	for _, x := range h.last(fullSamples) {
@@ -105,6 +119,7 @@ func (h history) state() (s State) {
 		choked += x.choked
 	}
 	s.Full, s.DropsLarge = 3*full >= 2*fullSamples, choked >= chokedMin
+	s.Loss = h.loss(s.Full)
 
 	recent := h.last(rateSamples + 1)
 	seconds := recent[len(recent)-1].at.Sub(recent[0].at).Seconds()
