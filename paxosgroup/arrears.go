@@ -69,9 +69,10 @@ func (c choices) behind(prefix Slot, now Instant) (overdue Slot, age time.Durati
 	return 0, 0
 }
 
-// arrearsOf returns what a heartbeat tells p. Until p has answered this leader, only what was chosen since counts.
+// arrearsOf returns what a heartbeat tells p. Until p has answered a heartbeat of this leadership, only what was chosen
+// since counts: its last known prefix may be from long ago, and the answer to a beat has none.
 func (r *Replica) arrearsOf(p *peer) (overdue Slot, age time.Duration) {
-	if p.lastHeard < r.lead.since {
+	if p.leaseSentAt == 0 {
 		return r.choices.behind(max(p.chosen, p.acked), r.now)
 	}
 	return r.choices.behind(p.chosen, r.now)

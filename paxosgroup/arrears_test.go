@@ -48,3 +48,13 @@ func TestFollowerOnANarrowLinkKnowsItsArrears(t *testing.T) {
 		t.Errorf("the follower that keeps up has %+v", a)
 	}
 }
+
+func TestOutdatedPrefixGivesNoArrears(t *testing.T) {
+	r := Replica{now: Instant(time.Hour)}
+	r.choices.add(100, r.now.Add(-time.Minute))
+	r.lead.since = r.now.Add(-time.Second)
+	formerLeader := &peer{chosen: 1, acked: 100, lastHeard: r.now}
+	if overdue, age := r.arrearsOf(formerLeader); overdue != 0 {
+		t.Errorf("it is told that it has lacked slot %d for %v", overdue, age)
+	}
+}
