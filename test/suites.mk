@@ -160,7 +160,7 @@ step-short-decoding:
 	@$(call have_run,Decoding)
 
 # WITHOUT names steps to leave out.
-RELEASE_STEPS := generating many-statements further-statements differential-mutants values newer-values mixed-values parity decoding race-units race-bubbles race-servers release chart tools pools applications clients pgcopydb pglogical upgrades versions many-groups speed chaos network stalls chaos-mutants
+RELEASE_STEPS := generating many-statements further-statements differential-mutants values newer-values mixed-values parity decoding race-units race-bubbles race-servers release chart tools pools applications clients pgcopydb pglogical upgrades versions many-groups speed chaos network packets stalls chaos-mutants
 test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, applications, PostgreSQL 16 to 19, and upgrades from all released commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
@@ -212,6 +212,9 @@ step-chaos:
 step-network:
 	@deploy/setup.sh iproute2
 	@$(GO_TEST) -timeout 1h ./test/network -network.all
+step-packets:
+	@deploy/setup.sh iproute2
+	@$(GO_TEST) -timeout 1h -run '^TestPackets$$' ./test/chaos -chaos.packets
 step-stalls:
 	@$(GO_TEST) -timeout 1h -run '^TestStalls$$' ./test/chaos -chaos.stalls
 step-chaos-mutants:
