@@ -14,7 +14,7 @@ func (e *examination) nextStart(cfg *config.Config) {
 	const check = "next_start"
 	switch path, keys, err := cfg.Edited(); {
 	case err != nil:
-		e.add(diagnosis.SeverityWarning, check, "the sidecar cannot start again: "+strings.ReplaceAll(err.Error(), "\n", "; "), "sudoedit "+path)
+		e.add(diagnosis.SeverityWarning, check, "the sidecar cannot start again: "+strings.ReplaceAll(err.Error(), "\n", "; "), "sudoedit /etc/quorate/region.yaml")
 	case len(keys) > 0:
 		e.add(diagnosis.SeverityWarning, check, fmt.Sprintf("%s has edits that the sidecar has not tried yet: %s", path, strings.Join(keys, ", ")),
 			"systemctl restart quorate # in one region after the other, while all others are well")

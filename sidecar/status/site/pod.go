@@ -44,6 +44,7 @@ var podCommands = []podCommand{
 	inPod(`apt install --only-upgrade .*`, upgradeRelease+" # with the same postgres.image in all regions"),
 	inPod(`apt install postgresql-MAJOR .*`, upgradeRelease+` # see "A new major version of PostgreSQL" in docs/guides/kubernetes.md`),
 	inPod(`apt install postgresql-client-(\S+) # .*`, upgradeRelease+" # with a sidecar.image that is built on PostgreSQL ${1}"),
+	inPod(`sudo modprobe tcp_bbr .*`, "kubectl delete pod {pod} # after you have loaded the kernel module tcp_bbr on the nodes"),
 	inPod(`sed -i '/allow_plain/d' .*`, upgradeRelease+" # without tls.allowPlain"),
 	inPod(`echo '([^']*)' >>/etc/quorate/region\.yaml`, upgradeRelease+" # with config: {${1}}"),
 	inPod(`sudoedit /etc/quorate/region\.yaml # `, upgradeRelease+" # first, in the values: "),
