@@ -29,8 +29,12 @@ func TestCreationIsDescribedWithoutItsImage(t *testing.T) {
 		if want := `create database "shop" (0000000000000007)`; err != nil || e.Detail != want {
 			t.Errorf("described as %q, want %q: %v", e.Detail, want, err)
 		}
-		if shown := strings.Join(e.Changes, "\n"); changes != (shown != "") || strings.Contains(shown, base64.StdEncoding.EncodeToString(image)) {
-			t.Errorf("with changes %t, it shows %s", changes, shown)
+		shown := ""
+		if e.Changes != nil {
+			err = e.Changes(func(line string) error { shown += line; return nil })
+		}
+		if err != nil || changes != (shown != "") || strings.Contains(shown, base64.StdEncoding.EncodeToString(image)) {
+			t.Errorf("with changes %t, it shows %s: %v", changes, shown, err)
 		}
 	}
 }
