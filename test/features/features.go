@@ -200,6 +200,9 @@ var All = []Feature{
 	{Name: "Foreign servers, user mappings, foreign tables", Way: Replicated, SQL: []string{
 		"CREATE EXTENSION postgres_fdw", "CREATE SERVER elsewhere FOREIGN DATA WRAPPER postgres_fdw OPTIONS (dbname 'x')", "CREATE USER MAPPING FOR CURRENT_USER SERVER elsewhere OPTIONS (user 'u')", "CREATE FOREIGN TABLE remote (id int) SERVER elsewhere", "DROP SERVER elsewhere CASCADE", "DROP EXTENSION postgres_fdw",
 	}},
+	{Name: "Replication origins", Way: Replicated, SQL: []string{
+		"SELECT pg_replication_origin_create('applier')", "SELECT pg_replication_origin_advance('applier', '0/1')", "SELECT pg_replication_origin_drop('applier')",
+	}},
 	{Name: "Subscriptions", Way: Refused, Refused: []string{"CREATE SUBSCRIPTION s CONNECTION 'dbname=none' PUBLICATION p WITH (connect = false)"}},
 	{Name: "Large objects", Way: Replicated, SQL: []string{
 		"CREATE TABLE scan (id int PRIMARY KEY, body oid DEFAULT lo_create(0))", "INSERT INTO scan VALUES (1), (2)", "SELECT lo_put(body, 5000, 'page') FROM scan", "SELECT lo_unlink(body) FROM scan WHERE id = 1",
