@@ -89,6 +89,9 @@ func checkEdits(ctx context.Context, conn *pgx.Conn, add addProblem) error {
 	var faults []string
 	err := conn.QueryRow(ctx, `SELECT ARRAY(SELECT concat(coalesce(to_jsonb(r)->>'file_name', current_setting('hba_file')), ':', line_number, ': ', error)
 		FROM pg_hba_file_rules r WHERE error IS NOT NULL LIMIT $1)`, errorsMax).Scan(&faults)
+	if err == nil { // the server would go on without this file, and so without its synchronous standby
+		_, err = conn.Exec(ctx, "SELECT pg_read_binary_file('postgresql.auto.conf', 0, 1, true)")
+	}
 	var edited, missing []string
 	if err == nil {
 		err = conn.QueryRow(ctx, missingLibraries).Scan(&missing)
@@ -100,11 +103,11 @@ func checkEdits(ctx context.Context, conn *pgx.Conn, add addProblem) error {
 		faults, err = append(faults, pg.Message), nil
 	}
 	for _, fault := range slices.Concat(faults, missing) {
-		add(false, "server_files", "the server cannot start again with its files: "+fault, "SELECT pg_reload_conf(); -- after you have corrected the file")
+		add(false, "server_files", "the region cannot start again with its server's files: "+fault, "SELECT pg_reload_conf(); -- after you have corrected the file")
 	}
 	if len(edited) > 0 {
 		add(false, "unloaded_edits", "the server has not loaded the last edit of "+strings.Join(edited, ", ")+
-			": a mistake there shows only at the next reload or restart, and until then a promotion ends this region's sessions", "SELECT pg_reload_conf()")
+			": a mistake there shows only at the next reload or restart, and until then a promotion ends this region's sessions", "SELECT pg_reload_conf(); -- in one follower first")
 	}
 	return err
 }

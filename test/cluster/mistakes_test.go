@@ -59,7 +59,8 @@ var mistakes = []mistake{
 	{name: "an unreadable included file", file: includedFile},
 	{name: "an unreadable postgresql.conf", file: settingsFile},
 	{name: "an open quote in postgresql.auto.conf", file: autoFile, line: "search_path = 'app", named: "syntax error"},
-	{name: "an unreadable postgresql.auto.conf", file: autoFile},
+	{name: "an unreadable postgresql.auto.conf", file: autoFile, named: "cannot start again"},
+	{name: "no synchronous standby", file: autoFile, line: "synchronous_standby_names = ''"},
 	{name: "another synchronous standby", file: includedFile, line: "synchronous_standby_names = 'standby1'"},
 	{name: "fsync off", file: autoFile, line: "fsync = 'off'", named: "fsync will be off"},
 	{name: "a lower wal_level", file: autoFile, line: "wal_level = 'replica'", named: "wal_level will be replica"},
@@ -165,6 +166,9 @@ func TestDormantMistakes(t *testing.T) {
 			c.reload(c.Others(leader)...)
 			c.StartAgain(leader)
 		})
+	}
+	if t.Failed() {
+		return
 	}
 	leader := c.loadFiles()
 	c.HandOver(c.Others(leader)[0])
