@@ -190,6 +190,9 @@ func Check(ctx context.Context, conn *pgx.Conn, o CheckOptions) (ServerInfo, []P
 		if err := checkReadOnlyFiles(ctx, conn, add); err != nil {
 			return fail("read-only default of the server", err)
 		}
+		if err := checkLowerLimits(ctx, conn, add); err != nil {
+			return fail("limits for the next start", err)
+		}
 		if err := checkTables(ctx, conn, add); err != nil {
 			return fail("tables", err)
 		}

@@ -127,3 +127,16 @@ func checkReadOnlyFiles(ctx context.Context, conn *pgx.Conn, add addProblem) err
 	})
 	return err
 }
+
+// checkLowerLimits finds limits that the next start will lower. A reload accepts any value for them.
+func checkLowerLimits(ctx context.Context, conn *pgx.Conn, add addProblem) error {
+	var name, now, next string
+	rows, _ := conn.Query(ctx, `SELECT name, current_setting(name), setting FROM pg_file_settings WHERE CASE WHEN error IS NOT NULL AND setting ~ '^[0-9]{1,9}$'
+		AND name IN ('max_connections', 'max_wal_senders', 'max_replication_slots') THEN setting::int < current_setting(name)::int END`) // ForEachRow returns the error.
+	_, err := pgx.ForEachRow(rows, []any{&name, &now, &next}, func() error {
+		add(false, "lower_limit", fmt.Sprintf("%s falls from %s to %s at the server's next restart, which may be too few for the region", name, now, next),
+			"restart the server of one follower first, and run quorate check there")
+		return nil
+	})
+	return err
+}

@@ -73,7 +73,7 @@ var mistakes = []mistake{
 	{name: "an unknown method", file: rulesFile, line: "host all all 10.0.0.0/8 scram", named: "invalid authentication method"},
 	{name: "an unreadable pg_hba.conf", file: rulesFile},
 	{name: "a rule that rejects everybody", file: rulesFile, line: rejectAll},
-	{name: "a loaded rule that rejects the sidecar", file: rulesFile, line: rejectApp, named: "refuses the sidecar", loaded: true, disables: true},
+	{name: "a loaded rule that rejects the sidecar", file: rulesFile, line: rejectApp, named: "admitted the role of postgres.dsn", loaded: true, disables: true},
 	{name: "a loaded read-only default", file: includedFile, line: "default_transaction_read_only = on", named: "clients cannot write", loaded: true, disables: true},
 	{name: "a loaded missing library", file: includedFile, line: "shared_preload_libraries = 'pg_stat_statments'", named: "not installed", loaded: true},
 	{name: "a misspelt key in region.yaml", file: regionFile, line: "stall_timout: 30s", named: "stall_timout", disables: true},
@@ -157,6 +157,9 @@ func TestDormantMistakes(t *testing.T) {
 				c.reload(planted...)
 			}
 			c.awaitNamed(m)
+			if m.file == autoFile {
+				time.Sleep(2 * time.Second) // for so long, the sidecar may take a change of that file for its own
+			}
 			if !m.disables {
 				measured(t, "writes are back", c.loseLeader(leader), usual+electionsDiffer)
 			}
@@ -166,6 +169,11 @@ func TestDormantMistakes(t *testing.T) {
 			c.reload(c.Others(leader)...)
 			c.StartAgain(leader)
 		})
+	}
+	for _, region := range c.Names {
+		if c.logged(region, "commits no longer wait") > 0 {
+			t.Errorf("a change of role has put a mistake into force in %s", region)
+		}
 	}
 	if t.Failed() {
 		return
