@@ -24,7 +24,7 @@ import (
 
 // runIncarnations runs this region's database, one incarnation after the other.
 func (r *Region) runIncarnations(ctx context.Context, db *pgserver.Server, member *cluster.Member) error {
-	db.HurryWhile(r.health.ChangesRole)
+	db.HurryFor(r.health)
 	var breaking sync.WaitGroup // also while the sidecar cannot connect because of one
 	defer breaking.Wait()
 	breaking.Go(func() { db.BreakDeadlocks(ctx, r.noteBlockers) })

@@ -1,9 +1,11 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -24,8 +26,11 @@ func TestNeighbours(t *testing.T) {
 	c.scenario(t, "no commit waits for a creation", commitsPassACreation)
 	c.scenario(t, "a lock on a catalog", commitsPassACatalogLock)
 	c.scenario(t, "upkeep of a catalog beside a new password", commitsPassUpkeep)
+	c.scenario(t, "all tables are locked beside a new password", commitsPassLockedTables)
+	c.scenario(t, "upkeep of a catalog in database postgres", loginsPassUpkeep)
 	c.scenario(t, "a database is closed and given a setting at once", commitsPassAClosing)
 	c.scenario(t, "a lock on a catalog in the next leader", promotionPassesACatalogLock)
+	c.scenario(t, "a lock that stops logins in the next leader", failoverPassesALockInPostgres)
 	c.scenario(t, "sessions are ended before a drop", commitsPassADrop)
 	c.scenario(t, "an unanswered creation is undone", unansweredCreationIsUndone)
 }
@@ -122,6 +127,46 @@ func commitsPassUpkeep(t *testing.T, c *Cluster) {
 	}
 }
 
+// The sidecar checks logins in database postgres, and queues behind VACUUM FULL there.
+func loginsPassUpkeep(t *testing.T, c *Cluster) {
+	leader := c.Leader()
+	tool, operator := c.connectIn(leader, "postgres"), c.connectIn(leader, "postgres")
+	postgrestest.Exec(t, tool, "BEGIN", "SELECT count(*) FROM pg_class")
+	upkeep := later(t, operator, "VACUUM FULL pg_class")
+	var ended error
+	c.Eventually(time.Minute, "VACUUM FULL gives way to a login", func(ctx context.Context) error {
+		_, err := queryIn[int](ctx, c.GatewayAt(leader, "gateway", ""), "SELECT 1")
+		select {
+		case ended = <-upkeep:
+			return nil
+		default:
+			return errors.Join(errors.New("it still waits"), err)
+		}
+	})
+	if pg, _ := errors.AsType[*pgconn.PgError](ended); pg == nil || pg.Code != "57014" {
+		t.Errorf("VACUUM FULL ends with %v", pg)
+	}
+	postgrestest.Exec(t, tool, "ROLLBACK")
+	if now := c.Leader(); now != leader {
+		t.Errorf("%s leads instead of %s", now, leader)
+	}
+}
+
+// A script that locks all tables also locks those of schema quorate, which the vetting reads.
+func commitsPassLockedTables(t *testing.T, c *Cluster) {
+	leader := c.Leader()
+	script := c.connectIn(leader, "staging")
+	postgrestest.Exec(t, script, "BEGIN", `DO $$BEGIN EXECUTE (SELECT 'LOCK ' || string_agg(oid::regclass::text, ', ') FROM pg_class
+		WHERE relnamespace = 'quorate'::regnamespace AND relkind = 'r'); END$$`)
+	c.Exec(leader, "CREATE ROLE auditor PASSWORD 'secret'", "INSERT INTO sale VALUES (7)")
+	if script.Ping(t.Context()) == nil {
+		t.Error("the session that has locked the tables goes on")
+	}
+	if now := c.Leader(); now != leader {
+		t.Errorf("%s leads instead of %s", now, leader)
+	}
+}
+
 // The sidecar adds a setting of its own to a closed database, and meets the row of the commit that waits.
 func commitsPassAClosing(t *testing.T, c *Cluster) {
 	leader := c.Leader()
@@ -144,6 +189,30 @@ func promotionPassesACatalogLock(t *testing.T, c *Cluster) {
 	if holder.Ping(t.Context()) == nil {
 		t.Error("the session that has locked the catalog goes on")
 	}
+}
+
+// After a failover the next leader advances its transaction ids, in new sessions with database postgres.
+func failoverPassesALockInPostgres(t *testing.T, c *Cluster) {
+	leader := c.Leader()
+	var holders []*pgx.Conn
+	for _, region := range c.Others(leader) {
+		follows(c, region)
+		holder, err := pgx.Connect(t.Context(), c.maintenanceDSN(region))
+		if err != nil {
+			t.Fatal(err)
+		}
+		holders = append(holders, holder)
+	}
+	c.KillNow(leader, sandbox.Sidecar)
+	for _, holder := range holders {
+		postgrestest.Exec(t, holder, "BEGIN READ WRITE", "LOCK pg_proc")
+	}
+	c.Leader(c.Others(leader)...)
+	for _, holder := range holders {
+		holder.Close(t.Context())
+	}
+	c.StartAgain(leader)
+	c.Do("all regions", c.AwaitReady)
 }
 
 func commitsPassADrop(t *testing.T, c *Cluster) {

@@ -2,6 +2,7 @@ package pgserver
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -29,20 +30,26 @@ type Blocker struct {
 	Application string
 }
 
+// bystanders are the purposes that no change of role waits for, so that no client has to give way to them.
+var bystanders = fmt.Sprintf("%s,%s,%s,%s,%s,%s", purpose.Probes, purpose.Doctor, purpose.Console, purpose.Verify, purpose.Analyze, purpose.Tidying)
+
 // blockers lists the processes for whose locks the sidecar has waited for $2, with the length of that wait. While a COMMIT
 // waits, that concerns each lock of a walsender or the vetting, and the catalogs for the sessions that the vetting borrows in
-// further databases. During a change of role ($3) it concerns the catalogs for all of the sidecar's sessions.
+// further databases, or each of their locks while the vetting waits ($5).
+// During a change of role or a slow login ($3) it concerns the catalogs for all of the sidecar's sessions but the bystanders, and for logins, which have no name yet.
 //
 // It cancels the statements of those that have waited as long for a lock themselves: nobody can tell when they will get on.
 // It looks once more just before, because a statement that has got its lock may be in COMMIT by then. For the same reason
 // it does not cancel the others, but terminates them, if they are among $4. Like deadlocked it reads no catalog, and
 // sends signals outside the WHERE clause.
-var blockers = `WITH session AS MATERIALIZED (SELECT pid, ` + pgsession.Name + ` AS name, application_name, backend_type, wait_event FROM pg_stat_get_activity(NULL) t),
+var blockers = `WITH session AS MATERIALIZED (SELECT pid, ` + pgsession.Name + ` AS name, application_name, backend_type, wait_event, datid FROM pg_stat_get_activity(NULL) t),
 	queued AS MATERIALIZED (SELECT pid, clock_timestamp() - waitstart AS waited, locktype = 'relation' AND relation < 16384 AS catalog FROM pg_lock_status()
 		WHERE NOT granted AND waitstart <= clock_timestamp() - $2::interval AND ($3::bool OR EXISTS (SELECT FROM session WHERE wait_event = 'SyncRep'))),
-	blocking AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid, waited FROM queued JOIN session USING (pid)
+	blocking AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid, waited FROM queued LEFT JOIN session USING (pid)
 		WHERE backend_type = 'walsender' AND application_name IN ($1, $1 || ' ` + purpose.Stream.String() + `') OR starts_with(application_name, $1 || ' ` + purpose.Vetting.String() + `')
-			OR catalog AND (application_name IN ($1 || ' ` + purpose.Sequences.String() + `', $1 || ' ` + purpose.Upkeep.String() + `') OR $3 AND split_part(application_name, ' ', 1) = $1)),
+			OR (catalog OR $5::bool) AND application_name IN ($1 || ' ` + purpose.Sequences.String() + `', $1 || ' ` + purpose.Upkeep.String() + `')
+			OR catalog AND $3 AND datid IS NULL
+			OR catalog AND $3 AND split_part(application_name, ' ', 1) = $1 AND split_part(application_name, ' ', 2) <> ALL ('{` + bystanders + `}')),
 	others AS MATERIALIZED (SELECT pid, name, application_name, backend_type = 'client backend' AS client, max(waited) AS waited FROM blocking JOIN session USING (pid)
 		WHERE split_part(application_name, ' ', 1) <> $1 GROUP BY 1, 2, 3, 4 ORDER BY pid)
 	SELECT pid, name, application_name, client, waited, CASE WHEN name = ANY ($4::text[]) THEN pg_terminate_backend(pid) WHEN pid NOT IN (SELECT pid FROM queued) THEN false
@@ -58,7 +65,7 @@ type blocking struct {
 
 // findBlockers runs the query blockers, which terminates some sessions if they are still in the way.
 func (db *Server) findBlockers(ctx context.Context, conn *pgx.Conn, terminate []string) ([]blocking, error) {
-	rows, _ := conn.Query(ctx, blockers, db.app, queuedMax, db.isHurried(), terminate) // CollectRows returns the error.
+	rows, _ := conn.Query(ctx, blockers, db.app, queuedMax, db.isHurried(), terminate, db.vettingWaits()) // CollectRows returns the error.
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (b blocking, err error) {
 		err = row.Scan(&b.Process, &b.name, &b.Application, &b.client, &b.waited, &b.signalled)
 		return b, err
@@ -98,10 +105,32 @@ func (db *Server) passBlockers(ctx context.Context, conn *pgx.Conn) (staying []B
 	return staying, err
 }
 
-// HurryWhile has BreakDeadlocks clear the way for all of the sidecar's sessions while changesRole reports true.
-func (db *Server) HurryWhile(changesRole func() bool) { db.hurried.Store(&changesRole) }
+// Urgency tells BreakDeadlocks what the region waits for.
+type Urgency interface {
+	ChangesRole() bool
+	VetsFor(time.Duration) bool
+}
+
+// HurryFor has BreakDeadlocks clear the way for more of the sidecar's sessions while a change of role or the vetting waits.
+func (db *Server) HurryFor(u Urgency) { db.urgency.Store(&u) }
 
 func (db *Server) isHurried() bool {
-	changesRole := db.hurried.Load()
-	return changesRole != nil && (*changesRole)()
+	u := db.urgency.Load()
+	return db.slowLogins.Load() > 0 || u != nil && (*u).ChangesRole()
+}
+
+// watchLogin has BreakDeadlocks clear the way if a step of a login is slow, until done is called. These steps need the
+// catalogs of database postgres, so a lock there keeps clients out of all databases, and the leader would count as stalled.
+func (db *Server) watchLogin() (done func()) {
+	slow := time.AfterFunc(queuedMax, func() { db.slowLogins.Add(1) })
+	return func() {
+		if !slow.Stop() {
+			db.slowLogins.Add(-1)
+		}
+	}
+}
+
+func (db *Server) vettingWaits() bool {
+	u := db.urgency.Load()
+	return u != nil && (*u).VetsFor(queuedMax)
 }

@@ -160,6 +160,7 @@ func (db *Server) withLogins(ctx context.Context, f func(*pgx.Conn) error) error
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+	defer db.watchLogin()()
 	for fresh := false; ; fresh = true {
 		if db.logins == nil || db.logins.IsClosed() {
 			conn, err := db.connectTo(ctx, maintenanceDatabase, purpose.Logins)

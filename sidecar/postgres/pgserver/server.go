@@ -52,12 +52,13 @@ type common struct {
 	Catalogs activity.Gauge // the same, of changes of the catalogs alone
 	gauges   sync.Map       // see GaugeOf
 
-	version  atomic.Pointer[string]      // of the server, once it has been reached
-	broken   atomic.Uint64               // sessions that BreakDeadlocks ended
-	main     atomic.Pointer[string]      // id of the server's main process, if this machine shows it
-	answered atomic.Pointer[time.Time]   // see Answered
-	hurried  atomic.Pointer[func() bool] // see HurryWhile
-	passed   atomic.Int64                // start time of the server for which PassLostIDs has run, in Unix microseconds
+	version    atomic.Pointer[string]    // of the server, once it has been reached
+	broken     atomic.Uint64             // sessions that BreakDeadlocks ended
+	main       atomic.Pointer[string]    // id of the server's main process, if this machine shows it
+	answered   atomic.Pointer[time.Time] // see Answered
+	urgency    atomic.Pointer[Urgency]   // see HurryFor
+	slowLogins atomic.Int32              // see watchLogin
+	passed     atomic.Int64              // start time of the server for which PassLostIDs has run, in Unix microseconds
 
 	waits   waits            // see Activity
 	commits chan commitsSeen // holds the last call of NoteCommits, until BreakDeadlocks takes it
@@ -261,6 +262,7 @@ func (db *Server) whileWorking(ctx context.Context, silent time.Duration) (conte
 func (db *Server) login(ctx context.Context) error {
 	cfg := db.base.Config.Copy()
 	cfg.Database = maintenanceDatabase
+	defer db.watchLogin()()
 	return pgsession.TryLogin(ctx, cfg, pgsession.Options{Name: db.SessionName(purpose.Knock)})
 }
 

@@ -142,6 +142,13 @@ func (b *Board) ChangesRole() bool {
 	return slices.ContainsFunc(b.watches, func(w *watch) bool { return w.procedure == Promotion || w.procedure == Demotion })
 }
 
+// VetsFor reports whether the vetting of a commit has waited for PostgreSQL for some time.
+func (b *Board) VetsFor(d time.Duration) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.ContainsFunc(b.watches, func(w *watch) bool { return w.procedure == Vetting && w.what != "" && time.Since(w.since) >= d })
+}
+
 // reportWaits adds the oldest wait, if it has lasted. Hundreds of shards may wait for the same thing. The caller holds mu.
 func (b *Board) reportWaits(now time.Time, r *Report) {
 	var oldest *watch
