@@ -25,7 +25,7 @@ const roleDefaults = `SELECT pg_catalog.concat(pg_catalog.string_agg(pg_catalog.
 
 // hasOrigin needs no privilege. A local database lacks the function, and so does one of an earlier version. ts_stat
 // runs a query from a string, which the server does not parse before.
-const hasOrigin = `CASE WHEN pg_catalog.to_regprocedure('quorate.has_origin()') IS NULL THEN false
+const hasOrigin = `CASE WHEN NOT EXISTS (SELECT FROM pg_catalog.pg_proc WHERE proname = 'has_origin' AND pronamespace = pg_catalog.to_regnamespace('quorate')) THEN false
 	ELSE EXISTS (SELECT FROM pg_catalog.ts_stat('SELECT ''origin''::pg_catalog.tsvector WHERE quorate.has_origin()')) END`
 
 // askState is run in the client's own session, with its rights. $1 are the names of custom
