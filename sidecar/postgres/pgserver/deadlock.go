@@ -2,6 +2,7 @@ package pgserver
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -18,6 +19,8 @@ const (
 	deadlocksEvery = tick.Idle
 	// deadlocksAgain is that after VACUUM was found waiting: other catalogs follow.
 	deadlocksAgain = 20 * time.Millisecond
+	// checkWithin bounds one check.
+	checkWithin = 5 * time.Second
 	// seenWithin is how long a check waits for NoteCommits, and how old that answer may be.
 	seenWithin = 100 * time.Millisecond
 	// deadlocksSkippedMax bounds how long checks are skipped, because only a check shows that its connection is broken.
@@ -79,6 +82,33 @@ func (db *Server) breakOnce(ctx context.Context, conn *pgx.Conn) (ended, freed [
 	err = pass(true)
 	done(sessions)
 	return ended, freed, err
+}
+
+// breakFromTemplate is for a lock on a catalog of the maintenance database itself, which blocks the usual check. Its
+// session is brief, because CREATE DATABASE waits until nobody is connected to the template.
+func (db *Server) breakFromTemplate(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, checkWithin)
+	defer cancel()
+	conn, err := db.connectTo(ctx, "template1", purpose.Deadlocks)
+	if err != nil {
+		return err
+	}
+	defer pgsession.Close(conn)
+	ended, freed, err := db.breakOnce(ctx, conn)
+	db.reportBroken(ended, freed)
+	return err
+}
+
+// reportBroken logs and counts what breakOnce has done.
+func (db *Server) reportBroken(ended, freed []int) {
+	if len(freed) > 0 {
+		db.log.Info("VACUUM or REINDEX went on before other regions had confirmed it: it had locked a table that replication needs", "pids", freed)
+	}
+	if len(ended) > 0 {
+		db.broken.Add(uint64(len(ended)))
+		db.log.Warn("terminated sessions that blocked replication: they held a lock on a system catalog, or on a composite type whose values they had stored, while waiting in COMMIT. "+
+			"Their transactions are committed and will be replicated; lock catalogs with synchronous_commit = local, and create types and store values of them through the gateway", "pids", ended)
+	}
 }
 
 // DeadlocksBroken returns how many sessions BreakDeadlocks has ended.
@@ -155,7 +185,7 @@ func (db *Server) BreakDeadlocks(ctx context.Context, report func([]Blocker)) {
 	look := func() error {
 		var staying []Blocker
 		defer func() { report(staying) }()
-		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+		ctx, cancel := context.WithTimeout(ctx, checkWithin)
 		defer cancel()
 		quiet := again == deadlocksEvery && !checked.IsZero() && !conn.IsClosed() && !db.isHurried() && db.noCommitWaits(ctx)
 		if quiet && time.Since(checked) < deadlocksSkippedMax {
@@ -169,14 +199,8 @@ func (db *Server) BreakDeadlocks(ctx context.Context, report func([]Blocker)) {
 			}
 		}
 		ended, freed, err := db.breakOnce(ctx, conn)
-		if len(freed) > 0 {
+		if db.reportBroken(ended, freed); len(freed) > 0 {
 			again = deadlocksAgain
-			db.log.Info("VACUUM or REINDEX went on before other regions had confirmed it: it had locked a table that replication needs", "pids", freed)
-		}
-		if len(ended) > 0 {
-			db.broken.Add(uint64(len(ended)))
-			db.log.Warn("terminated sessions that blocked replication: they held a lock on a system catalog, or on a composite type whose values they had stored, while waiting in COMMIT. "+
-				"Their transactions are committed and will be replicated; lock catalogs with synchronous_commit = local, and create types and store values of them through the gateway", "pids", ended)
 		}
 		if err == nil && !quiet {
 			staying, err = db.passBlockers(ctx, conn)
@@ -189,7 +213,11 @@ func (db *Server) BreakDeadlocks(ctx context.Context, report func([]Blocker)) {
 	}
 	told := ""
 	for {
+		began := time.Now()
 		err := look()
+		if err != nil && time.Since(began) >= checkWithin {
+			err = errors.Join(err, db.breakFromTemplate(ctx))
+		}
 		if ctx.Err() != nil {
 			return
 		}

@@ -127,6 +127,29 @@ func TestDeadlockCheckNeedsAFreshAnswer(t *testing.T) {
 	})
 }
 
+// A commit that waits with a lock on a catalog of database postgres keeps every new session out of it, also that of the check.
+func TestDeadlockInTheMaintenanceDatabase(t *testing.T) {
+	s := postgrestest.Start(t, nil)
+	client := postgrestest.Connect(t, s, "postgres")
+	postgrestest.Exec(t, client, "CREATE DATABASE app")
+	observer := postgrestest.Connect(t, s, "app")
+	postgrestest.RequireStandby(t, client, "quorate")
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	vacuumed := make(chan error, 1)
+	go func() {
+		_, err := client.Exec(ctx, "VACUUM FULL pg_class")
+		vacuumed <- err
+	}()
+	eventually.NoError(t, time.Minute, "VACUUM waits in its commit", func(ctx context.Context) error {
+		return observer.QueryRow(ctx, "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'").Scan()
+	})
+	breakDeadlocks(t, s.DSN("app"))
+	if err := <-vacuumed; err != nil {
+		t.Errorf("VACUUM has not gone on: %v", err)
+	}
+}
+
 // breakDeadlocks runs a sidecar's check until stop is called or the test ends.
 func breakDeadlocks(t *testing.T, dsn string) (stop func()) {
 	cfg := &config.Config{}
