@@ -84,7 +84,12 @@ const missingLibraries = `SELECT ARRAY(SELECT concat(f.sourcefile, ':', f.source
 	WHERE directory.name = 'PKGLIBDIR' AND f.setting <> current_setting('shared_preload_libraries') AND current_setting('dynamic_library_path') = '$libdir'
 		AND library ~ '^[^/]+$' AND NOT EXISTS (SELECT FROM pg_ls_dir(directory.setting, true, false) file WHERE file IN (library, library || '.so')))`
 
-// checkEdits finds errors in the rules of access, missing libraries, and edits that are not loaded.
+// missingCertificates selects the files of TLS that do not exist. A reload only logs that, but a start fails.
+const missingCertificates = `ARRAY(SELECT concat('ssl is on, and ', name, ' names ', file, ', which does not exist')
+	FROM unnest('{ssl_cert_file,ssl_key_file,ssl_ca_file}'::text[]) name, current_setting(name) file
+	WHERE CASE WHEN current_setting('ssl')::bool AND file <> '' THEN (pg_stat_file(file, true)).size IS NULL END)`
+
+// checkEdits finds errors in the rules of access, missing libraries and certificates, and edits that are not loaded.
 func checkEdits(ctx context.Context, conn *pgx.Conn, add addProblem) error {
 	var faults []string
 	err := conn.QueryRow(ctx, `SELECT ARRAY(SELECT concat(coalesce(to_jsonb(r)->>'file_name', current_setting('hba_file')), ':', line_number, ': ', error)
@@ -94,7 +99,7 @@ func checkEdits(ctx context.Context, conn *pgx.Conn, add addProblem) error {
 	}
 	var edited, missing []string
 	if err == nil {
-		err = conn.QueryRow(ctx, missingLibraries).Scan(&missing)
+		err = conn.QueryRow(ctx, missingLibraries+" || "+missingCertificates).Scan(&missing)
 	}
 	if err == nil {
 		edited, err = catalog.UnloadedFiles(ctx, conn)

@@ -1,12 +1,16 @@
 package preflight_test
 
 import (
+	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/eventually"
 )
 
 // The view pg_file_settings has an error for a wrong value, and also for a right one that needs a restart.
@@ -68,4 +72,15 @@ func TestCheckOfValuesThatLoad(t *testing.T) {
 			t.Errorf("%s: got %+v", c.line, p)
 		}
 	}
+}
+
+func TestCheckOfAMissingCertificate(t *testing.T) {
+	s := postgrestest.Start(t, nil)
+	postgrestest.Exec(t, postgrestest.Connect(t, s, "postgres"), "ALTER SYSTEM SET ssl = on", "SELECT pg_reload_conf()")
+	eventually.NoError(t, time.Minute, "the check names the file", func(context.Context) error {
+		if p := found(t, s)["server_files"]; !strings.Contains(p.Text, "server.key, which does not exist") {
+			return fmt.Errorf("it has found %+v", p)
+		}
+		return nil
+	})
 }
