@@ -84,8 +84,19 @@ func (db *Server) breakOnce(ctx context.Context, conn *pgx.Conn) (ended, freed [
 	return ended, freed, err
 }
 
-// breakFromTemplate is for a lock on a catalog of the maintenance database itself, which blocks the usual check. Its
-// session is brief, because CREATE DATABASE waits until nobody is connected to the template.
+// withRescue runs a check. A lock on a catalog of the maintenance database blocks the check itself, so a slow one gets help
+// from another database.
+func (db *Server) withRescue(ctx context.Context, check func() error) error {
+	rescued := make(chan error, 1)
+	slow := time.AfterFunc(holdingMax, func() { rescued <- db.breakFromTemplate(ctx) })
+	err := check()
+	if slow.Stop() {
+		return err
+	}
+	return errors.Join(err, <-rescued)
+}
+
+// breakFromTemplate keeps its session brief, because CREATE DATABASE waits until nobody is connected to the template.
 func (db *Server) breakFromTemplate(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, checkWithin)
 	defer cancel()
@@ -213,11 +224,7 @@ func (db *Server) BreakDeadlocks(ctx context.Context, report func([]Blocker)) {
 	}
 	told := ""
 	for {
-		began := time.Now()
-		err := look()
-		if err != nil && time.Since(began) >= checkWithin {
-			err = errors.Join(err, db.breakFromTemplate(ctx))
-		}
+		err := db.withRescue(ctx, look)
 		if ctx.Err() != nil {
 			return
 		}
