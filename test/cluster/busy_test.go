@@ -112,7 +112,8 @@ func (b *busyLeader) longLock(t *testing.T) {
 	shape, holder := fmt.Sprint("shape", b.round), fmt.Sprint("holder", b.round)
 	insert := "INSERT INTO " + holder + " VALUES (1, '(1)')"
 	must(t, writer, "CREATE TABLE "+shape+" (x int)", "CREATE TABLE "+holder+" (id int PRIMARY KEY, v "+shape+")", "BEGIN", insert)
-	must(t, locker, "BEGIN", "LOCK "+shape)
+	// A client would have to give way within three seconds. A session of the sidecar's name stays, as a process of the server does.
+	must(t, locker, "SET application_name = 'quorate doctor'", "BEGIN", "LOCK "+shape)
 	committed := make(chan error, 1)
 	go func() {
 		_, err := writer.Exec(t.Context(), "COMMIT")
