@@ -43,6 +43,11 @@ func versionAt(ctx context.Context, cfg *pgconn.Config, sessionName string) vers
 	if known, is := servers.Load(address(cfg)); is {
 		return known.(version)
 	}
+	if deadline, has := ctx.Deadline(); has { // A lock may keep sessions out of that database, but not out of the caller's.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		defer cancel()
+	}
 	there := cfg.Copy()
 	there.Database = "postgres"
 	there.RuntimeParams = Options{Name: sessionName}.parameters(nil, nil)
