@@ -201,6 +201,9 @@ func (c *consumer) open(ctx context.Context, name string) (_ *reading, err error
 // adoptedAfter reports whether the recovery that has ended a former cluster id was an adoption with all members.
 func (s *Service) adoptedAfter(clusterID uint64) bool {
 	id, _ := s.cfg.Member.Current()
+	if id == nil { // This region has not joined yet.
+		return false
+	}
 	former, known := id.Predecessor(clusterID)
 	return known && former.ReplicasBelow == cluster.NobodyRetires
 }

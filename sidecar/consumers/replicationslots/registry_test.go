@@ -11,6 +11,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/runner"
 	"quorate/replication/entry"
+	"quorate/sidecar/cluster"
 )
 
 // memoryLog is a log of chosen entries after a base.
@@ -118,7 +119,7 @@ func TestWhatIsWorthARecord(t *testing.T) {
 }
 
 func TestSlotsOfTheClusterBeforeARecoveryAreLost(t *testing.T) {
-	s := &Service{cfg: Config{ClusterID: 2}}
+	s := &Service{cfg: Config{ClusterID: 2, Member: &cluster.Member{}}}
 	if before := (&Slot{ClusterID: 1}); !s.lost(before) || s.readable(before) == nil {
 		t.Error("it can be read")
 	}
