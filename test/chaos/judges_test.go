@@ -220,7 +220,7 @@ func (r *run) canTell(ctx context.Context) error {
 		{"account: ", unseen(`UPDATE account SET balance = balance + 1 WHERE id = 1`), unseen(`UPDATE account SET balance = balance - 1 WHERE id = 1`), r.equal},
 		{"sessions of clients", func() (err error) { session, err = connect(ctx, r.DSN(region), nil); return err }, func() error { return session.Close(ctx) }, r.gone},
 		{"1 of them idle", server(`SELECT pg_create_physical_replication_slot('left')::text`), server(`SELECT pg_drop_replication_slot('left')::text`), r.normal},
-		{"bytes of WAL", server(`SELECT pg_create_physical_replication_slot('left', true)::text || (SELECT string_agg(pg_switch_wal()::text || pg_logical_emit_message(false, 'quorate', ''), '') FROM generate_series(1, 6))`),
+		{"bytes of WAL", server(`SELECT pg_create_physical_replication_slot('left', true)::text || (SELECT string_agg(pg_switch_wal()::text || pg_logical_emit_message(false, 'quorate', ''), '') FROM generate_series(1, 2 + ` + fmt.Sprint(normalWALBytes) + ` / pg_size_bytes(current_setting('wal_segment_size'))))`),
 			server(`SELECT pg_drop_replication_slot('left')::text`), r.normal},
 		{"the log of", func() error { return errors.Join(os.WriteFile(left, nil, 0o600), os.Truncate(left, 2*normalLogBytes)) }, func() error { return os.Remove(left) }, r.normal},
 		{"sleep", func() error { stray.Dir = filepath.Join(r.Dir, region); return stray.Start() }, func() error { _ = stray.Process.Kill(); _ = stray.Wait(); return nil }, r.normal},

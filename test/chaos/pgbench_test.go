@@ -64,7 +64,7 @@ func (w *tpcb) clients() int { return 1 }
 // This matches pgbench's report of a run. Its eleventh command, counted from 0, is END.
 var (
 	processed  = regexp.MustCompile(`(?m)^number of transactions actually processed: (\d+)`)
-	brokenWait = regexp.MustCompile(`(?m)^WARNING:  canceling wait for synchronous replication`)
+	brokenWait = regexp.MustCompile(`(?m)^WARNING:  (canceling wait for synchronous replication|ユーザーからの要求により同期レプリケーションの待ち状態をキャンセルしています)`) // pgbench prints no SQLSTATE, so this has the language of worn servers too
 	brokenEnd  = regexp.MustCompile(`client \d+ aborted in command 10 .*backend died`)
 )
 
