@@ -17,8 +17,7 @@ import (
 func (r *Region) pipeline() prover.Pipeline {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	// A closed database is not asked for proofs. Its repair may wait for a bad link, which is no fault of PostgreSQL.
-	p := prover.Pipeline{Connected: r.conn != nil && r.database.synchronous && !r.Blocked(), Captured: r.ledger.Captured, Suspended: true}
+	p := prover.Pipeline{Connected: r.conn != nil && r.database.synchronous, Closed: r.Blocked(), Captured: r.ledger.Captured, Suspended: true}
 	if r.stream == nil {
 		return p
 	}

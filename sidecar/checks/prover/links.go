@@ -83,3 +83,10 @@ func (p *Prover) symptom(proof liveness.Proof) string {
 func (p *Prover) slower(region string) bool {
 	return p.outpaced() && !slices.Contains(p.contest.faster, region)
 }
+
+// serverStalled reports whether a proof is overdue for another reason than the links.
+func (p *Prover) serverStalled() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.monitor.State().Stalled() && !p.outpaced()
+}

@@ -9,6 +9,7 @@ import (
 
 // Pipeline is how far commits have got on their way from the server to their confirmation.
 type Pipeline struct {
+	Closed bool // the database admits no clients, as before a repair
 	// Connected says that the sidecar has its sessions, and that COMMIT was seen to wait for it.
 	Connected bool
 	// Suspended says that nothing can be confirmed, because the region is between two roles or has no quorum.
@@ -45,6 +46,11 @@ func (w *watcher) look() {
 	p := w.prover
 	now, last := p.cfg.Pipeline(), w.last
 	w.last = now
+	// A closed database is not asked for proofs, because its repair may wait for a bad link. But a server that has stalled
+	// is not well again merely because its region has closed the database.
+	if now.Closed && !p.serverStalled() {
+		now.Connected = false
+	}
 	p.connected.Store(now.Connected)
 	if now.Captured > last.Captured {
 		p.Note(liveness.Flush, liveness.Passed)
