@@ -83,6 +83,9 @@ func (r *Region) watchStanding(ctx context.Context, member *cluster.Member) {
 	r.showAdoption(id.Recovered)
 	var stranded time.Time // since when no sound database is known
 	for tick.Wait(ctx, standingLook) == nil {
+		if !stranded.IsZero() { // The last answers may be old, because nothing else asks while this region's server hangs.
+			r.others.AskEach(ctx, r.cfg.Others(), r.clusterID)
+		}
 		now, patience := r.standingOf(member)
 		switch {
 		case now.Defect == role.NoDefect || now.Successor || now.Source:
