@@ -87,13 +87,15 @@ func TestFunctionsSeeTheWritersSettings(t *testing.T) {
 		p.do(`INSERT INTO booking VALUES (`+id+`, '2025-01-01 22:00+00', '1 day -2 hours'), (-`+id+`, 'infinity', NULL)`, `INSERT INTO builtin VALUES (`+id+`, 0.1 + 0.2::float8, '\x61ff')`,
 			`INSERT INTO parts VALUES (`+id+`, '2025-01-01 22:00+00')`, `INSERT INTO plain VALUES (`+id+`, '')`)
 	}
+	p.do(`SET TimeZone = 'UTC'`)
 	write("1")
 	p.do(`SET TimeZone = 'Asia/Tokyo'`, `SET DateStyle = 'German, DMY'`, `SET IntervalStyle = 'iso_8601'`, `SET extra_float_digits = 0`, `SET bytea_output = escape`)
 	write("2")
 	p.do(`BEGIN; SET LOCAL TimeZone = 'America/New_York'; INSERT INTO booking VALUES (3, '2025-01-01 03:00+00'); SAVEPOINT a; SET LOCAL TimeZone = 'UTC'; INSERT INTO booking VALUES (4, '2025-01-01 03:00+00');
 		ROLLBACK TO a; INSERT INTO booking VALUES (4, '2025-01-01 03:00+00'); ALTER TABLE booking ADD n int; INSERT INTO booking (id, at) VALUES (5, '2025-01-01 03:00+00'); COMMIT`)
-	p.do(`RESET TimeZone`, `SET DateStyle = 'ISO, MDY'`, `SET IntervalStyle = 'postgres'`, `SET extra_float_digits = 3`, `SET bytea_output = hex`)
+	p.do(`SET TimeZone = 'UTC'`, `SET DateStyle = 'ISO, MDY'`, `SET IntervalStyle = 'postgres'`, `SET extra_float_digits = 3`, `SET bytea_output = hex`)
 	write("6")
+	p.do(`RESET TimeZone`)
 	p.apply(s, p.transactions())
 	p.same("plain", "booking", "builtin", "part")
 	if got := one[string](t, p.target, `SELECT string_agg(day::text, ' ' ORDER BY id) FROM booking WHERE id > 0`); got != "2025-01-01 2025-01-02 2024-12-31 2024-12-31 2024-12-31 2025-01-01" {
