@@ -58,6 +58,11 @@ func TestSlotsInFurtherDatabase(t *testing.T) {
 	defer func() { _, _ = tail.Process.Kill(), tail.Wait() }()
 	write(leader, "before the kill")
 	s.AwaitCopies()
+	// It connects again after a stream has broken, but exits if its first connection fails.
+	c.Eventually(time.Minute, "pg_recvlogical streams", func(context.Context) error {
+		_, err := os.Stat(received)
+		return err
+	})
 
 	c.KillNow(leader, sandbox.Both)
 	next := c.Leader(c.Others(leader)...)
