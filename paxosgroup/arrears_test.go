@@ -55,6 +55,6 @@ func TestOutdatedPrefixGivesNoArrears(t *testing.T) {
 	r.lead.since = r.now.Add(-time.Second)
 	formerLeader := &peer{chosen: 1, acked: 100, lastHeard: r.now}
 	if overdue, age := r.arrearsOf(formerLeader); overdue != 0 {
-		t.Errorf("it is told that it has lacked slot %d for %v", overdue, age)
+		t.Errorf("the leader reports that it has lacked slot %d for %v", overdue, age)
 	}
 }

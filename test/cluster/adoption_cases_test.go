@@ -93,7 +93,7 @@ func TestAdoptionKeepsFeedAndBackups(t *testing.T) {
 	}
 }
 
-// TestExchangedDatabaseIsSeeded puts an older copy in the place of a follower's database while its server runs: of the first
+// TestExchangedDatabaseIsSeeded replaces a follower's database by an older copy while its server runs: of the first
 // database with another OID and with the same one, and of a further database.
 func TestExchangedDatabaseIsSeeded(t *testing.T) {
 	t.Parallel()
