@@ -14,6 +14,8 @@ import "time"
 //     answers vary much, it is sent to then: that is what it costs if one of the nearest does not
 //     answer.
 //   - Where proposals are sparse, little would gather, and nothing is held once it is chosen.
+//   - On long links, one that is nearly as near as that quorum waits for trailDelay and no longer.
+//     A lost packet costs the nearest a further round trip, and this one then answers first.
 //
 // Moraru, Andersen and Kaminsky, "There is more consensus in egalitarian parliaments", SOSP 2013,
 // call it thrifty; Dean and Barroso, "The tail at scale", CACM 56(2), 2013, hedge requests.
@@ -88,6 +90,9 @@ func (r *Replica) dueAt(p *peer, nearest uint64, since Instant) Instant {
 			return since
 		}
 		return f.stamp.Add(pace)
+	}
+	if choosing >= paceMax && f.roundTrip.get() < choosing+choosing/2 {
+		return since.Add(trailDelay)
 	}
 	queued := last.flow.response.usual - choosing
 	due := max(since.Add(trailDelay), f.stamp.Add(min(max(choosing/2, paceQueued*queued), paceMax)))

@@ -185,6 +185,20 @@ func TestPacedFollowersTakeOverFromASilentOne(t *testing.T) {
 	}
 }
 
+// A link that has lost a packet is silent for a round trip.
+func TestAFollowerNearlyAsNearCoversALostPacket(t *testing.T) {
+	w := newPlaces(t, 60, 70)
+	w.load(time.Second, time.Millisecond)
+	if most := int(time.Second/trailDelay) + 1; w.accepts[3] > most {
+		t.Errorf("the further follower was sent %d Accepts, want at most %d", w.accepts[3], most)
+	}
+	w.silent = 2
+	w.load(200*time.Millisecond, time.Millisecond)
+	if got, most := w.longest(), 70*time.Millisecond+trailDelay; got > most {
+		t.Errorf("an entry was chosen after %v, want at most %v", got, most)
+	}
+}
+
 func TestAReadEndsThePauseOfItsFollower(t *testing.T) {
 	w := newPlaces(t, 12, 25, 60, 80)
 	for id := range uint64(20) { // in each part of the pause
