@@ -19,6 +19,7 @@ import (
 //
 // Where batches follow each other closely, they are also gathered for a small part of the time
 // that a confirmation takes anyway. Fewer batches leave more of the processors to the clients.
+// Beyond a millisecond that saves little more, and every commit would pay for it.
 type rounds struct {
 	mu        sync.Mutex
 	confirmed entry.LSN
@@ -34,8 +35,9 @@ type rounds struct {
 }
 
 const (
-	gatherMax  = 5 * time.Millisecond
-	gatherPart = 25 // divides the time that a confirmation takes at least
+	gatherMax      = 5 * time.Millisecond
+	gatherDenseMax = time.Millisecond
+	gatherPart     = 25 // divides the time that a confirmation takes at least
 )
 
 // confirm takes note of a confirmation.
@@ -62,7 +64,7 @@ func (r *rounds) gather(ctx context.Context, proposed entry.LSN) {
 		return
 	}
 	now := time.Now()
-	part := r.took.floor() / gatherPart
+	part := min(r.took.floor()/gatherPart, gatherDenseMax)
 	dense := now.Sub(r.last) < 2*part
 	r.proposed, r.last = proposed, now
 	if r.end == 0 {
@@ -70,7 +72,7 @@ func (r *rounds) gather(ctx context.Context, proposed entry.LSN) {
 	}
 	wait := time.Duration(r.took.excess() * float64(gatherMax))
 	if dense {
-		wait = max(wait, min(part, gatherMax))
+		wait = max(wait, part)
 	}
 	if wait <= 0 {
 		r.mu.Unlock()

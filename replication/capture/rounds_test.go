@@ -67,15 +67,21 @@ func TestRounds(t *testing.T) {
 }
 
 // Where one batch soon follows another, it waits for more for a small part of the time that
-// a confirmation takes at least.
+// a confirmation takes at least. Longer links do not prolong that wait.
 func TestDenseRounds(t *testing.T) {
+	for _, roundTrip := range []time.Duration{25 * time.Millisecond, 80 * time.Millisecond} {
+		testDenseRounds(t, roundTrip)
+	}
+}
+
+func testDenseRounds(t *testing.T, roundTrip time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &rounds{done: make(chan struct{}, 1)}
 		end := entry.LSN(0)
 		gathered := func() time.Duration {
 			end++
 			lsn, began := end, time.Now()
-			time.AfterFunc(25*time.Millisecond, func() { r.confirm(lsn, time.Now()) })
+			time.AfterFunc(roundTrip, func() { r.confirm(lsn, time.Now()) })
 			r.gather(t.Context(), lsn)
 			return time.Since(began)
 		}
@@ -84,7 +90,7 @@ func TestDenseRounds(t *testing.T) {
 		} {
 			time.Sleep(tc.after)
 			if got := gathered(); got != tc.want {
-				t.Errorf("%v after the last batch it gathers for %v, want %v", tc.after, got, tc.want)
+				t.Errorf("with a round trip of %v, %v after the last batch it gathers for %v, want %v", roundTrip, tc.after, got, tc.want)
 			}
 		}
 	})
