@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -9,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -19,8 +21,9 @@ import (
 )
 
 var (
-	congestion  = flag.String("network-congestion", "", "part network: only this algorithm of congestion control")
-	lossyRounds = flag.Int("network-rounds", 0, "part network: the turns on each link that loses packets; 0: as planned")
+	congestion = flag.String("network-congestion", "", "part network: only this algorithm of congestion control")
+	linkRounds = flag.Int("network-rounds", 0, "part network: the turns on each link; 0: as planned")
+	onlyLinks  = flag.String("network-links", "", "part network: only the links whose name has this text, such as loss or 20mbit")
 )
 
 // uploadGrace is what an upload and a pause may take beyond their share of the peer's time.
@@ -107,6 +110,9 @@ func (b *bench) networkUnder(ctx context.Context, algorithm string) error {
 		{"20mbit", packets.Link{Mbit: 20}, 10}, {"100mbit", packets.Link{Mbit: 100}, 40},
 		{"loss0.1", packets.Link{Mbit: 1000, Loss: 0.001}, 10}, {"loss0.5", packets.Link{Mbit: 1000, Loss: 0.005}, 10},
 	} {
+		if !strings.Contains(l.name, *onlyLinks) {
+			continue
+		}
 		if err := b.onLink(ctx, both, "network_"+algorithm+"_"+l.name, l.link, l.megabytes); err != nil {
 			return fmt.Errorf("%s: %w", l.name, err)
 		}
@@ -158,9 +164,7 @@ func (b *bench) onLink(ctx context.Context, both [2]linked, name string, link pa
 	if b.short {
 		rounds, seconds = 1, 4
 	}
-	if link.Loss > 0 && *lossyRounds > 0 {
-		rounds = *lossyRounds
-	}
+	rounds = cmp.Or(*linkRounds, rounds)
 	var uploads, pauses, rates, tails [2][]float64
 	for range rounds {
 		for i, one := range both {
