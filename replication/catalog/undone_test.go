@@ -17,7 +17,8 @@ func TestNameThatPassesAfterARollback(t *testing.T) {
 	}
 	postgrestest.Exec(t, client, "CREATE TYPE mood AS ENUM ('sad', 'calm')", "CREATE TABLE moods (m mood)", "CREATE TABLE other (id int)",
 		"CREATE SCHEMA live", "CREATE SCHEMA staging", "CREATE TABLE staging.loaded (id int)",
-		"CREATE MATERIALIZED VIEW m AS SELECT 1 AS id", "CREATE UNIQUE INDEX ON m (id)")
+		"CREATE MATERIALIZED VIEW m AS SELECT 1 AS id", "CREATE UNIQUE INDEX ON m (id)",
+		"CREATE TABLE names (n regclass)", "CREATE TABLE next (id int)", "CREATE INDEX by_id ON other (id)")
 	const (
 		undone    = "SAVEPOINT s; ALTER TYPE mood RENAME VALUE 'sad' TO 'x'; ROLLBACK TO s"
 		failed    = "DO $$ BEGIN CREATE SCHEMA undone; RAISE 'no'; EXCEPTION WHEN raise_exception THEN END $$"
@@ -28,6 +29,9 @@ func TestNameThatPassesAfterARollback(t *testing.T) {
 		refresh   = "REFRESH MATERIALIZED VIEW CONCURRENTLY m"
 		load      = "INSERT INTO staging.loaded VALUES (1)"
 		goLive    = "ALTER SCHEMA staging RENAME TO live"
+		name      = "INSERT INTO names VALUES ('next')"
+		freeName  = "ALTER TABLE other RENAME TO former"
+		passName  = "ALTER TABLE next RENAME TO other"
 	)
 	for _, c := range []struct {
 		name    string
@@ -42,6 +46,10 @@ func TestNameThatPassesAfterARollback(t *testing.T) {
 		{"a rollback after a refresh", []string{refresh, undone, row, freeLabel}, passLabel, true},
 		{"schemas", []string{failed, load, "ALTER SCHEMA live RENAME TO former"}, goLive, true},
 		{"a dropped schema", []string{failed, load, "DROP SCHEMA live"}, goLive, true},
+		{"a rollback of TRUNCATE", []string{"SAVEPOINT s; TRUNCATE other; ROLLBACK TO s", name, freeName}, passName, true},
+		{"a rollback of CREATE INDEX", []string{"SAVEPOINT s; CREATE INDEX ON other (id); ROLLBACK TO s", name, freeName}, passName, true},
+		{"a rollback of ALTER INDEX", []string{"SAVEPOINT s; ALTER INDEX by_id SET (fillfactor = 50); ROLLBACK TO s", name, freeName}, passName, true},
+		{"such commands that stay", []string{"TRUNCATE other, next", "CREATE INDEX ON other (id)", "DROP INDEX by_id", name, freeName}, passName, false},
 		{"the rollback was in the last transaction", []string{kept, row, freeLabel}, passLabel, false},
 		{"no schema change was rolled back", []string{"SAVEPOINT s; " + row + "; ROLLBACK TO s", load, "DROP SCHEMA live"}, goLive, false},
 		{"a concurrent refresh", []string{refresh, row, freeLabel}, passLabel, false},

@@ -276,8 +276,11 @@ DECLARE
     root text[];
     leaf oid;
 BEGIN
-    IF pg_partition_root(relation) IS NULL OR quorate.is_replay()
-       OR (SELECT l.level FROM quorate.level l) < /* catalog.LevelRecords */ THEN
+    IF quorate.is_replay() THEN
+        RETURN;
+    END IF;
+    PERFORM quorate.note_begun(); -- TRUNCATE writes to pg_class like a schema change, but fires no event trigger
+    IF pg_partition_root(relation) IS NULL OR (SELECT l.level FROM quorate.level l) < /* catalog.LevelRecords */ THEN
         RETURN;
     END IF;
     SELECT t.relid INTO leaf FROM pg_partition_tree(relation) t WHERE t.isleaf AND t.level > 0 AND pg_relation_is_publishable(t.relid) LIMIT 1;

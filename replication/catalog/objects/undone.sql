@@ -17,7 +17,7 @@ EXCEPTION WHEN object_not_in_prerequisite_state THEN -- the session's first
     RETURN 0;
 END $$;
 
--- note_begun counts a schema change there, and in a setting that a rollback takes back.
+-- note_begun counts a schema change or a TRUNCATE there, and in a setting that a rollback takes back.
 CREATE OR REPLACE FUNCTION quorate.note_begun() RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -44,7 +44,7 @@ BEGIN
     PERFORM pg_try_advisory_xact_lock_shared(renamed::integer, 0);
     IF written IS NOT NULL THEN
         RAISE EXCEPTION USING ERRCODE = '0A000',
-            MESSAGE = format('%s cannot be replicated in a transaction that has rolled back a schema change, and has written to %s', tag, written),
+            MESSAGE = format('%s cannot be replicated in a transaction that has rolled back a schema change or a TRUNCATE, and has written to %s', tag, written),
             DETAIL = 'PostgreSQL may decode those rows with the names that this command gives.',
             HINT = 'Commit the rows first, and rename in a transaction of its own.';
     END IF;
