@@ -106,9 +106,14 @@ func TestConstantsOfTime(t *testing.T) {
 	try("UPDATE t SET note = 'now'", "ALTER TABLE t ALTER note TYPE timestamptz USING note::timestamptz")
 	try("CREATE TABLE k (at timestamptz) PARTITION BY RANGE (at); CREATE TABLE k1 (LIKE k)",
 		"INSERT INTO k1 VALUES (now()); ALTER TABLE k ATTACH PARTITION k1 FOR VALUES FROM ('now') TO (MAXVALUE)")
+	try(`CREATE SCHEMA inside CREATE TABLE k (at timestamptz) PARTITION BY RANGE (at)
+		CREATE TABLE k1 PARTITION OF k FOR VALUES FROM (now() + interval '10 days') TO (MAXVALUE)`)
 	try("SET standard_conforming_strings = off", `CREATE VIEW v AS SELECT 'now'::timestamptz AS at, 'a\\b' AS a`)
 	try("SET standard_conforming_strings = off", `CREATE FUNCTION f() RETURNS text LANGUAGE sql SET work_mem FROM CURRENT AS $$SELECT E'a\\b'$$`)
 	try("SET standard_conforming_strings = off", `CREATE MATERIALIZED VIEW m AS SELECT 'a\\b' AS a`)
+	try("SET standard_conforming_strings = off; SET quorate.compute_rewrites = on",
+		`CREATE FUNCTION pg_temp.marked(n text, mark text DEFAULT 'a\\b') RETURNS text IMMUTABLE RETURN concat(n, mark, 'c\\n')`,
+		"ALTER TABLE t ALTER note TYPE text USING pg_temp.marked(note)")
 	if left := one[int](t, p.target, "SELECT count(*)::int FROM pg_type WHERE typinput >= 16384"); left != 0 {
 		t.Errorf("%d types have kept the input function that replay gave them", left)
 	}

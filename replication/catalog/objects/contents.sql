@@ -186,16 +186,24 @@ END $$;
 
 -- with_temporary_functions surrounds a command with further ones that create and drop
 -- the functions in pg_temp that it calls. Nothing in the table depends on a function that
--- only USING calls.
-CREATE OR REPLACE FUNCTION quorate.with_temporary_functions(statement text) RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO' SET extra_float_digits = 3 AS $$
-    SELECT coalesce(string_agg(regexp_replace(pg_get_functiondef(p.oid), '^(CREATE OR REPLACE FUNCTION )[a-z0-9_]+', '\1pg_temp') || E';\n', '' ORDER BY p.oid), '') || statement
-        || coalesce(string_agg(format(E'\n; DROP FUNCTION pg_temp.%I(%s)', p.proname, pg_get_function_identity_arguments(p.oid)), '' ORDER BY p.oid DESC), '')
-      FROM pg_proc p
-     WHERE p.pronamespace = pg_my_temp_schema() AND p.prokind = 'f'
-       AND EXISTS (SELECT FROM quorate.split(statement) s, regexp_matches(s.bare COLLATE "C", '\mpg_temp"?\s*\.\s*("[^"]+"|(?:[A-Za-z_]|[^\x01-\x7F])(?:[\w$]|[^\x01-\x7F])*)', 'gi') f
-                    WHERE p.proname = CASE WHEN f[1] LIKE '"%' THEN btrim(f[1], '"') ELSE lower(f[1] COLLATE "C") END)
-$$;
+-- only USING calls. Other regions read the whole text with the client's standard_conforming_strings, so the
+-- definitions are printed with that.
+DROP FUNCTION IF EXISTS quorate.with_temporary_functions(text);
+CREATE OR REPLACE FUNCTION quorate.with_temporary_functions(caller jsonb, statement text) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO' SET extra_float_digits = 3 SET standard_conforming_strings = on AS $$
+DECLARE
+    called CONSTANT oid[] := ARRAY(
+        SELECT p.oid FROM pg_proc p
+         WHERE p.pronamespace = pg_my_temp_schema() AND p.prokind = 'f'
+           AND EXISTS (SELECT FROM quorate.split(statement) s, regexp_matches(s.bare COLLATE "C", '\mpg_temp"?\s*\.\s*("[^"]+"|(?:[A-Za-z_]|[^\x01-\x7F])(?:[\w$]|[^\x01-\x7F])*)', 'gi') f
+                        WHERE p.proname = CASE WHEN f[1] LIKE '"%' THEN btrim(f[1], '"') ELSE lower(f[1] COLLATE "C") END));
+BEGIN
+    PERFORM set_config('standard_conforming_strings', 'off', true) WHERE caller->>'standard_conforming_strings' = 'off'; -- until this function returns
+    RETURN (
+        SELECT coalesce(string_agg(regexp_replace(pg_get_functiondef(p.oid), '^(CREATE OR REPLACE FUNCTION )[a-z0-9_]+', E'\\1pg_temp') || E';\n', '' ORDER BY p.oid), '') || statement
+            || coalesce(string_agg(format(E'\n; DROP FUNCTION pg_temp.%I(%s)', p.proname, pg_get_function_identity_arguments(p.oid)), '' ORDER BY p.oid DESC), '')
+          FROM pg_proc p WHERE p.oid = ANY (called));
+END $$;
 
 -- emptied_first returns those of refills that other regions empty before they run the
 -- command, which then takes no time there and reads no row. Unless all of refills are

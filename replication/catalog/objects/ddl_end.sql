@@ -384,7 +384,7 @@ BEGIN
             effects := effects || jsonb_strip_nulls(jsonb_build_object('validated', quorate.validated(tables)));
         END IF;
         IF pg_my_temp_schema() <> 0 AND text_of ~* '\mpg_temp\M' COLLATE "C" THEN
-            text_of := quorate.with_temporary_functions(text_of);
+            text_of := quorate.with_temporary_functions(caller, text_of);
         END IF;
         text_of := text_of || quorate.identified(tables, text_of, false);
     ELSIF tag IN ('ALTER TYPE', 'ALTER FOREIGN TABLE') THEN -- which reach typed tables, and children
