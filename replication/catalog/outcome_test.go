@@ -7,10 +7,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
+	"quorate/test/eventually"
 )
 
 // history is what happened in the logs of a cluster, and what became of its transactions.
@@ -153,6 +156,41 @@ func TestOutcomeOfOwnTransactions(t *testing.T) {
 	// A backup shows a transaction that was running as aborted, though it may have committed.
 	postgrestest.Exec(t, own, "TRUNCATE quorate.open, quorate.gate_2")
 	is("an aborted transaction on a server that no sidecar has accepted", aborted, "unsettled")
+}
+
+// A standby that people have named after Quorate does not show that a majority has a commit.
+func TestOutcomeTrustsOnlyTheSidecar(t *testing.T) {
+	t.Parallel()
+	s, own := installed(t)
+	postgrestest.Exec(t, own, "SET synchronous_commit = local")
+	committed := query[string](t, own, "SELECT pg_current_xact_id()::text")
+	if err := catalog.EnsureSynchronous(ctx(t), own, "quorate"); err != nil {
+		t.Fatal(err)
+	}
+	for slot, want := range map[string]string{"quorate_backup": "unsettled", "quorate_0000000000000001": "committed"} {
+		postgrestest.Exec(t, own, "SELECT pg_create_physical_replication_slot('"+slot+"', true)")
+		standby, err := pgconn.Connect(ctx(t), s.DSN("postgres")+"?replication=true&application_name=quorate")
+		if err != nil {
+			t.Fatal(err)
+		}
+		flushed, err := pglogrepl.ParseLSN(query[string](t, own, "SELECT pg_current_wal_flush_lsn()::text"))
+		if err == nil {
+			err = pglogrepl.StartReplication(ctx(t), standby, slot, flushed, pglogrepl.StartReplicationOptions{Mode: pglogrepl.PhysicalReplication})
+		}
+		if err == nil {
+			err = pglogrepl.SendStandbyStatusUpdate(ctx(t), standby, pglogrepl.StandbyStatusUpdate{WALWritePosition: flushed + 1<<30})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		eventually.True(t, time.Minute, "the standby is synchronous", func() bool {
+			return query[bool](t, own, "SELECT EXISTS (SELECT FROM pg_stat_replication r JOIN pg_replication_slots s ON s.active_pid = r.pid WHERE slot_name = $1 AND sync_state = 'sync')", slot)
+		})
+		if got := query[string](t, own, "SELECT quorate.outcome_here($1::text::xid8)", committed); got != want {
+			t.Errorf("beside a standby with the replication slot %s, the outcome is %s, want %s", slot, got, want)
+		}
+		standby.Close(ctx(t))
+	}
 }
 
 // ROLLBACK TO lets a transaction go on in another shard. Whatever it does with savepoints, no id

@@ -177,8 +177,8 @@ BEGIN
     -- nothing replicated. A stream without a replication slot only lets sessions end.
     written := pg_current_wal_insert_lsn();
     FOR attempt IN 1..50 LOOP
-        IF (SELECT bool_or(r.flush_lsn >= written) FROM pg_stat_replication r WHERE r.application_name LIKE 'quorate%' AND r.sync_state = 'sync'
-              AND r.pid IN (SELECT s.active_pid FROM pg_get_replication_slots() s)) THEN
+        IF (SELECT bool_or(r.flush_lsn >= written) FROM pg_stat_replication r WHERE r.sync_state = 'sync'
+              AND r.pid IN (SELECT s.active_pid FROM pg_get_replication_slots() s WHERE s.slot_name ~ '/* ownname.LastingSlot */')) THEN
             RETURN CASE became WHEN 'committed' THEN 'committed' ELSE 'never' END;
         END IF;
         PERFORM pg_sleep(0.02);
