@@ -48,6 +48,11 @@ func (p *parts) Leads() bool {
 	return slices.ContainsFunc(p.region.Shards().All(), func(s *shard.Shard) bool { return s.Leader() == p.cfg.Region })
 }
 
+// Interrupted implements xidfloor.Member.
+func (p *parts) Interrupted() bool {
+	return slices.ContainsFunc(p.region.Shards().All(), (*shard.Shard).Interrupted)
+}
+
 // Upgrading implements xidfloor.Member.
 func (p *parts) Upgrading() bool {
 	level := p.RegionStatus().LogLevel

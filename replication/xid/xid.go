@@ -82,7 +82,8 @@ const askOldest = `SELECT datname, age(datfrozenxid), least(current_setting('aut
 const StepMax = 8192
 
 // LostBelow returns, for a new session, the end of the ids that a crash of its server may have lost. Clients may know such
-// an id, and would take a later commit under it for their own. A crash loses about one for each session.
+// an id, and would take a later commit under it for their own. A crash loses about one for each session, or more
+// if commits do not wait for the disk.
 func LostBelow(ctx context.Context, conn *pgx.Conn) (end uint64, err error) {
 	if err := conn.QueryRow(ctx, "SELECT ("+askNext+") + 2 * current_setting('max_connections')::int").Scan(&end); err != nil {
 		return 0, fmt.Errorf("read the next transaction id: %w", err)
@@ -116,7 +117,7 @@ const (
 )
 
 // Advance moves the counter towards goal by at most StepMax, and returns the id that the server
-// assigns next. lostBelow is what LostBelow has returned for the session.
+// assigns next. lostBelow is at least what LostBelow has returned for the session.
 func Advance(ctx context.Context, conn *pgx.Conn, goal, lostBelow uint64) (next uint64, err error) {
 	if next, err = Next(ctx, conn); err != nil || next >= goal {
 		return next, err

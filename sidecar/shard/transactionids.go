@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"quorate/replication/xid"
+	"quorate/sidecar/status/admin"
 )
 
 // TransactionIDs keeps transaction ids from going back when a shard's writes come to this region. See
@@ -40,6 +41,18 @@ func (set *Set) transactionIDs() TransactionIDs {
 
 // Counter is a capture.Config's Counter.
 func (set *Set) Counter() xid.Reading { return set.transactionIDs().Counter() }
+
+// Interrupted reports whether this database may have been the last to take the writes of the shard's log, and takes them
+// no more. That ends when its fence opens again, or when it has applied the beginning of another database's term.
+func (s *Shard) Interrupted() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.role.open || !s.Apart() {
+		return false
+	}
+	hasLed := !s.role.opened.term.IsZero()
+	return s.role.state == admin.StateStarting || s.view.term.incarnation == s.incarnation || hasLed && s.role.applied < s.view.term.slot
+}
 
 // previousWriter returns the region that took a shard's writes before this one was elected; empty: it is
 // not known.

@@ -98,13 +98,17 @@ type Member interface {
 	// Upgrading reports whether regions of older versions may run. Then one that is far behind may lead,
 	// as those may: an upgrade must be able to move leadership.
 	Upgrading() bool
+	// Interrupted reports whether this region may have been the last to take a shard's writes, and takes them no more. A crash
+	// may then have lost any id below the floor, and quorate.outcome would take a commit under such an id for the client's.
+	Interrupted() bool
 }
 
 // joining is a region that has no part yet.
 type joining struct{}
 
-func (joining) Leads() bool     { return false }
-func (joining) Upgrading() bool { return false }
+func (joining) Leads() bool       { return false }
+func (joining) Upgrading() bool   { return false }
+func (joining) Interrupted() bool { return true }
 
 // Join tells the Keeper of this region's part.
 func (k *Keeper) Join(m Member) {
@@ -236,7 +240,7 @@ func (k *Keeper) step(ctx context.Context, s *server, leading bool) (_ step, mor
 	k.mu.Unlock()
 
 	began := time.Now()
-	now.next, now.err = s.advance(ctx, goal)
+	now.next, now.err = s.advance(ctx, goal, member.Interrupted)
 	if more = now.err == nil && now.next < goal; more {
 		rate := xid.StepMax / time.Since(began).Seconds()
 		if now.rate == 0 {
@@ -367,11 +371,17 @@ type server struct {
 	lostBelow uint64 // see xid.LostBelow; a crash ends the connection
 }
 
-func (s *server) advance(ctx context.Context, goal uint64) (next uint64, err error) {
+func (s *server) advance(ctx context.Context, goal uint64, interrupted func() bool) (next uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, stepWithin)
 	defer cancel()
+	useUp := func() (uint64, error) {
+		if interrupted() {
+			return xid.Advance(ctx, s.conn, goal, max(s.lostBelow, goal))
+		}
+		return xid.Advance(ctx, s.conn, goal, s.lostBelow)
+	}
 	if s.conn != nil {
-		if next, err = xid.Advance(ctx, s.conn, goal, s.lostBelow); !s.conn.IsClosed() {
+		if next, err = useUp(); !s.conn.IsClosed() {
 			return next, err
 		}
 	}
@@ -382,7 +392,7 @@ func (s *server) advance(ctx context.Context, goal uint64) (next uint64, err err
 		s.close()
 		return 0, err
 	}
-	return xid.Advance(ctx, s.conn, goal, s.lostBelow)
+	return useUp()
 }
 
 func (s *server) close() {

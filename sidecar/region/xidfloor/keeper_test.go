@@ -29,12 +29,14 @@ type region struct {
 	server           *postgres.Server
 	conn             *pgx.Conn
 	leads, upgrading atomic.Bool
+	interrupted      atomic.Bool
 	unheard          atomic.Bool // nothing else shows that the server answers
 	stop             func()      // as if the sidecar were killed
 }
 
-func (r *region) Leads() bool     { return r.leads.Load() }
-func (r *region) Upgrading() bool { return r.upgrading.Load() }
+func (r *region) Leads() bool       { return r.leads.Load() }
+func (r *region) Upgrading() bool   { return r.upgrading.Load() }
+func (r *region) Interrupted() bool { return r.interrupted.Load() }
 
 type regions struct {
 	all       []*region
@@ -298,4 +300,29 @@ func TestKeeper(t *testing.T) {
 		eventually.True(t, time.Minute, "it may lead during an upgrade", func() bool { unfit, _ := a.Unfit(); return !unfit })
 		takeOver(t, a, b)
 	})
+}
+
+// If commits do not wait for the disk, a crash loses more ids than the server has sessions. Their clients ask what became of them.
+func TestInterruptedLeaderCommitsNoID(t *testing.T) {
+	r := startRegions(t, "r1").all[0]
+	committedOf := func(ids uint64) (committed uint64) {
+		t.Helper()
+		first := r.use(t, 0)
+		if _, err := r.await(t.Context(), first+ids); err != nil {
+			t.Fatal(err)
+		}
+		const count = "SELECT count(*) FROM generate_series($1::int8, $2) id WHERE pg_xact_status(id::text::xid8) = 'committed'"
+		if err := r.conn.QueryRow(t.Context(), count, first, first+ids-1).Scan(&committed); err != nil {
+			t.Fatal(err)
+		}
+		return committed
+	}
+	r.interrupted.Store(true)
+	if n := committedOf(2000) + committedOf(10) + committedOf(100); n > 0 {
+		t.Errorf("%d ids have committed that a crash may have lost", n)
+	}
+	r.interrupted.Store(false)
+	if n := committedOf(10); n != 10 {
+		t.Errorf("%d of 10 ids have committed in a follower", n)
+	}
 }
