@@ -33,7 +33,8 @@ const (
 //
 // Until the log has the database, no commit in it is confirmed, because the vetting ends the sessions of direct
 // connections first. So the database may be dropped if Finish is never reached, and unansweredFile tells the next
-// connection to do that.
+// connection to do that. That file lists only a database that the command is known to have made, because a direct
+// connection may have taken the name first.
 type Arrival struct {
 	set     *Set
 	name    string
@@ -138,6 +139,11 @@ func (a *Arrival) replicate(ctx context.Context) error {
 	if p == nil { // the vetting has dealt with it, as with that of a direct connection
 		return s.requireFurther(a.name)
 	}
+	if p.Name == a.name && !s.unanswered.has(unansweredKey(*p)) { // the command's success shows whose it is
+		if err := s.unanswered.add(unansweredKey(*p)); err != nil {
+			return err
+		}
+	}
 	unlock, err := s.lockLocal(ctx)
 	if err != nil {
 		return err
@@ -162,7 +168,7 @@ func (s *Set) requireFurther(name string) error {
 	return nil
 }
 
-// end forgets the Arrival. If that leaves a database behind, it has the vetting drop it.
+// end forgets the Arrival. If that leaves a database behind, it has the vetting drop it, or replicate it if it may be a direct connection's.
 func (a *Arrival) end() {
 	s := a.set
 	defer a.done()
@@ -202,12 +208,16 @@ func (s *Set) belongsToArrival(ctx context.Context, first *pgx.Conn, p catalog.P
 		return false, nil
 	}
 	// A direct connection may have taken the name first, and its COMMIT promises a replicated database.
-	if process, err := catalog.ProcessOf(ctx, first, p.Writer); err != nil || process != 0 && process != a.process {
+	process, err := catalog.ProcessOf(ctx, first, p.Writer)
+	if err != nil || process != 0 && process != a.process {
 		return false, err
 	}
-	if err := s.unanswered.add(unansweredKey(p)); err != nil {
-		s.cfg.Logger.Warn("all commits wait for the creation of a database", "database", p.Name, "err", err)
-		return false, nil
+	// A COMMIT that does not wait shows no process. Unless the command succeeds, the database then counts as a direct connection's.
+	if process == a.process {
+		if err := s.unanswered.add(unansweredKey(p)); err != nil {
+			s.cfg.Logger.Warn("all commits wait for the creation of a database", "database", p.Name, "err", err)
+			return false, nil
+		}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
