@@ -87,7 +87,7 @@ func commitsPassACatalogLock(t *testing.T, c *Cluster) {
 	queued := later(t, upkeep, "BEGIN; "+lock)
 	c.awaitCountIn(leader, 1, "pg_stat_activity WHERE wait_event_type = 'Lock' AND query ~ 'LOCK pg_'")
 	committed := later(t, job, "COMMIT")
-	if pg, _ := errors.AsType[*pgconn.PgError](<-queued); pg == nil || pg.Code != "57014" {
+	if pg, _ := errors.AsType[*pgconn.PgError](<-queued); pg == nil || pg.Code != "57P01" {
 		t.Errorf("the statement that keeps all commits waiting ends with %v", pg)
 	}
 	if err := <-committed; err != nil {

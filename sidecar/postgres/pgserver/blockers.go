@@ -38,11 +38,11 @@ var bystanders = fmt.Sprintf("%s,%s,%s,%s,%s,%s", purpose.Probes, purpose.Doctor
 // further databases, or each of their locks while the vetting waits ($5).
 // During a change of role or a slow login ($3) it concerns the catalogs for all of the sidecar's sessions but the bystanders, and for logins, which have no name yet.
 //
-// It cancels the statements of those that have waited as long for a lock themselves: nobody can tell when they will get on.
-// It looks once more just before, because a statement that has got its lock may be in COMMIT by then. For the same reason
-// it does not cancel the others, but terminates them, if they are among $4. Like deadlocked it reads no catalog, and
-// sends signals outside the WHERE clause.
-var blockers = `WITH session AS MATERIALIZED (SELECT pid, ` + pgsession.Name + ` AS name, application_name, backend_type, wait_event, datid FROM pg_stat_get_activity(NULL) t),
+// Those that have waited as long for a lock themselves are stuck: nobody can tell when they will get on. A process may be in
+// COMMIT by the time a signal arrives, and a cancelled wait there reports success without a majority. So the query cancels a
+// stuck statement only if it is upkeep, or no client's. It terminates the sessions among $4. Like deadlocked it reads no
+// catalog, and sends signals outside the WHERE clause.
+var blockers = `WITH session AS MATERIALIZED (SELECT pid, ` + pgsession.Name + ` AS name, application_name, backend_type, wait_event, datid, query FROM pg_stat_get_activity(NULL) t),
 	queued AS MATERIALIZED (SELECT pid, clock_timestamp() - waitstart AS waited, locktype = 'relation' AND relation < 16384 AS catalog FROM pg_lock_status()
 		WHERE NOT granted AND waitstart <= clock_timestamp() - $2::interval AND ($3::bool OR EXISTS (SELECT FROM session WHERE wait_event = 'SyncRep'))),
 	blocking AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid, waited FROM queued LEFT JOIN session USING (pid)
@@ -50,24 +50,25 @@ var blockers = `WITH session AS MATERIALIZED (SELECT pid, ` + pgsession.Name + `
 			OR (catalog OR $5::bool) AND application_name IN ($1 || ' ` + purpose.Sequences.String() + `', $1 || ' ` + purpose.Upkeep.String() + `')
 			OR catalog AND $3 AND datid IS NULL
 			OR catalog AND $3 AND split_part(application_name, ' ', 1) = $1 AND split_part(application_name, ' ', 2) <> ALL ('{` + bystanders + `}')),
-	others AS MATERIALIZED (SELECT pid, name, application_name, backend_type = 'client backend' AS client, max(waited) AS waited FROM blocking JOIN session USING (pid)
-		WHERE split_part(application_name, ' ', 1) <> $1 GROUP BY 1, 2, 3, 4 ORDER BY pid)
-	SELECT pid, name, application_name, client, waited, CASE WHEN name = ANY ($4::text[]) THEN pg_terminate_backend(pid) WHEN pid NOT IN (SELECT pid FROM queued) THEN false
+	others AS MATERIALIZED (SELECT pid, name, application_name, backend_type = 'client backend' AS client, ` + isUpkeep + ` AS upkeep,
+			pid IN (SELECT pid FROM queued) AS stuck, max(waited) AS waited FROM blocking JOIN session USING (pid)
+		WHERE split_part(application_name, ' ', 1) <> $1 GROUP BY 1, 2, 3, 4, 5 ORDER BY pid)
+	SELECT pid, name, application_name, client, stuck, waited, CASE WHEN name = ANY ($4::text[]) THEN pg_terminate_backend(pid) WHEN NOT stuck OR client AND upkeep IS NOT TRUE THEN false
 		WHEN cardinality(pg_blocking_pids(pid)) > 0 THEN pg_cancel_backend(pid) ELSE false END FROM others`
 
 // blocking is a row of blockers.
 type blocking struct {
 	Blocker
-	name              string // see pgsession.Name
-	client, signalled bool
-	waited            time.Duration
+	name                     string // see pgsession.Name
+	client, stuck, signalled bool
+	waited                   time.Duration
 }
 
 // findBlockers runs the query blockers, which terminates some sessions if they are still in the way.
 func (db *Server) findBlockers(ctx context.Context, conn *pgx.Conn, terminate []string) ([]blocking, error) {
 	rows, _ := conn.Query(ctx, blockers, db.app, queuedMax, db.isHurried(), terminate, db.vettingWaits()) // CollectRows returns the error.
 	return pgx.CollectRows(rows, func(row pgx.CollectableRow) (b blocking, err error) {
-		err = row.Scan(&b.Process, &b.name, &b.Application, &b.client, &b.waited, &b.signalled)
+		err = row.Scan(&b.Process, &b.name, &b.Application, &b.client, &b.stuck, &b.waited, &b.signalled)
 		return b, err
 	})
 }
@@ -81,7 +82,7 @@ func (db *Server) passBlockers(ctx context.Context, conn *pgx.Conn) (staying []B
 		case b.signalled:
 			db.log.Warn("cancelled a statement that kept all commits waiting: it held or awaited a lock on a system catalog, and waited for another session. Repeat it when that session has ended",
 				"pid", b.Process, "application", b.Application)
-		case b.client && b.waited >= holdingMax:
+		case b.client && (b.stuck || b.waited >= holdingMax):
 			holders = append(holders, b.name)
 		}
 		if !b.signalled && b.waited >= blockedReported {

@@ -27,6 +27,9 @@ const (
 	deadlocksSkippedMax = 5 * time.Second
 )
 
+// isUpkeep is true if a session's query is a command that writes nothing replicated, and cannot run in a transaction with others.
+const isUpkeep = `query COLLATE "C" ~* '^\s*(` + pgversion.Maintenance + `|REINDEX\s*(\([^)]*\)\s*)?(SCHEMA|DATABASE|SYSTEM))\M'`
+
 // deadlocked ends the waits of sessions that wait in COMMIT for the sidecar while they hold
 // a lock that its walsender needs, or a session of purpose.Vetting. It reads no catalog that they could have locked.
 //
@@ -48,7 +51,7 @@ var deadlocked = `WITH session AS MATERIALIZED (SELECT pid, ` + pgsession.Name +
 		ELSE ARRAY(SELECT pid FROM pg_lock_status() WHERE NOT granted AND locktype = 'relation' AND relation < 16384) END) pid),
 	hindering AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid FROM session WHERE wait_event_type = 'Lock' AND split_part(application_name, ' ', 1) = $1),
 	waiting AS MATERIALIZED (SELECT pid, name, upkeep
-		FROM (SELECT pid, name, query COLLATE "C" ~* '^\s*(` + pgversion.Maintenance + `|REINDEX\s*(\([^)]*\)\s*)?(SCHEMA|DATABASE|SYSTEM))\M' AS upkeep FROM session
+		FROM (SELECT pid, name, ` + isUpkeep + ` AS upkeep FROM session
 			WHERE wait_event = 'SyncRep' AND pid IN (SELECT pid FROM blocking UNION SELECT pid FROM hindering)) w
 		WHERE upkeep OR pid IN (SELECT pid FROM blocking))
 	SELECT pid, name, upkeep, CASE WHEN upkeep THEN pg_cancel_backend(pid) WHEN $2::bool THEN pg_terminate_backend(pid) END FROM waiting`
