@@ -135,6 +135,8 @@ func (s standing) OwnTerm(shard string) (order [3]uint64, leads bool) {
 	return order, leader == s.region
 }
 
+func (standing) Opened(string) time.Time { return time.Time{} }
+
 func (s standing) TakesWrites(shard string) bool {
 	leader, _, _ := s.Leader(shard)
 	return leader == s.region

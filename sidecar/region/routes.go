@@ -2,6 +2,7 @@ package region
 
 import (
 	"context"
+	"time"
 
 	"quorate/replication/catalog"
 	"quorate/sidecar/postgres/pgserver"
@@ -35,6 +36,9 @@ func (r Routes) Leader(shard string) (region string, changed, moved <-chan struc
 func (r Routes) OwnTerm(shard string) (order [3]uint64, leads bool) {
 	return r.region.shards.OwnTerm(shard)
 }
+
+// Opened implements routing.Shards.
+func (r Routes) Opened(region string) time.Time { return r.region.shards.Opened(region) }
 
 // TakesWrites implements routing.Shards.
 func (r Routes) TakesWrites(shard string) bool { return r.region.shards.TakesWrites(shard) }

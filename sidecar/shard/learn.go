@@ -25,6 +25,8 @@ type logView struct {
 	skipped     paxosgroup.Slot // of the last skippedMark
 	chosenAt    slotTimes       // when slots were chosen here, to express lag as a time
 
+	openedAt map[string]time.Time // see Set.Opened
+
 	departed uint64 // see Set.Returned
 }
 
@@ -50,6 +52,10 @@ func (s *Shard) learnOne(d *shardlog.Entry) {
 		s.view.large.Finish(d.Slot) // an unfinished large transaction of another term is void
 		s.noteOpening(d.Entry.Incarnation)
 		s.view.term = termInfo{ballot: d.Entry.Term, region: d.Entry.Region, incarnation: d.Entry.Incarnation, slot: d.Slot}
+		if s.view.openedAt == nil {
+			s.view.openedAt = map[string]time.Time{}
+		}
+		s.view.openedAt[d.Entry.Region] = time.Now()
 		if d.Entry.Incarnation != s.database.Incarnation() {
 			s.view.lastForeign = d.Entry.Term
 			s.view.foreign = append(s.view.foreign, foreignTerm{d.Slot, d.Entry.Term})

@@ -2,6 +2,7 @@ package shard
 
 import (
 	"slices"
+	"time"
 
 	"quorate/paxosgroup"
 )
@@ -72,6 +73,18 @@ func (set *Set) OwnTerm(shard string) (order [3]uint64, leads bool) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	return [3]uint64{uint64(s.placed.Decided), st.Ballot.Counter, uint64(st.Ballot.Replica)}, st.Role == paxosgroup.Leader && s.Apart() == (s == log)
+}
+
+// Opened returns when this region last learned from a log that a region has begun a term there; zero: it has not.
+func (set *Set) Opened(region string) (at time.Time) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	for _, s := range set.running {
+		if opened := s.view.openedAt[region]; opened.After(at) {
+			at = opened
+		}
+	}
+	return at
 }
 
 // TakesWrites reports whether clients can write in a shard in this region now.

@@ -10,7 +10,8 @@
 //
 //   - A listener gets each notification of a region that leads a shard once, in that server's order,
 //     or it fails. It fails if a region has led at any time while its stream was not in place.
-//   - It gets a notification of a shard's new leader only after those of the former leaders.
+//   - It gets a notification of a shard's new leader only after those of the former leaders. If it has missed
+//     a term that this region's log shows, it fails first.
 //   - The home shows every commit whose notification the listener will not get. So a region reports a new channel only
 //     when the early commits from before it are effective.
 //   - A notification is ready only when the listener's home shows all commits that were acknowledged

@@ -27,6 +27,8 @@ type Config struct {
 	Region  string
 	Sources func() []string // the regions that have a database, this one included if it has
 	Leaders func() Leaders
+	// Opened returns when this region last learned that a region has begun a term, however short; zero: it has not.
+	Opened func(region string) time.Time
 	// Fresh returns when this region shows every commit that was acknowledged before a time.
 	Fresh   func(ctx context.Context, since time.Time) error
 	Connect func(context.Context, entry.Database) (*pgx.Conn, error) // to this region's server
@@ -125,6 +127,9 @@ func (h *Hub) Run(ctx context.Context) {
 		leaders := h.leaders()
 		h.followSources(ctx, &streaming)
 		h.failUnheard(leaders.Regions)
+		for l := range h.listeners {
+			l.failSkipped()
+		}
 		h.expireHeld()
 		h.mu.Unlock()
 		select {

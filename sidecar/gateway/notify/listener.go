@@ -48,6 +48,7 @@ type Listener struct {
 	channels  map[string]subscription
 	version   uint64               // of Hub.channels, from which on that has all of them
 	hears     bool                 // Listen has returned, so a gap counts
+	began     time.Time            // when the home first showed all that was before Listen; zero: it has not yet
 	deafSince map[string]time.Time // for the regions whose streams lack that version
 	queue     []Notification
 	bytes     int // of queue
@@ -131,7 +132,7 @@ func (l *Listener) set(channels []string) {
 		l.bytes += n.bytes()
 	}
 	if len(l.channels) == 0 {
-		l.hears = false
+		l.hears, l.began = false, time.Time{}
 		clear(l.deafSince)
 	}
 }
@@ -139,6 +140,7 @@ func (l *Listener) set(channels []string) {
 // Listen makes channels those of the listener. It returns when all leaders send them, and the home shows
 // the commits whose notifications were sent before that. unheard lists the leaders whose version cannot.
 func (l *Listener) Listen(ctx context.Context, channels []string) (unheard []string, err error) {
+	defer l.begin()
 	unheard, added, err := l.subscribe(ctx, channels)
 	if err != nil || !added || !l.Relays() {
 		return unheard, err
@@ -147,6 +149,15 @@ func (l *Listener) Listen(ctx context.Context, channels []string) (unheard []str
 	home := l.home
 	l.hub.mu.Unlock()
 	return unheard, l.hub.awaitShown(ctx, home, time.Now())
+}
+
+// begin notes the end of the first Listen. The terms that this region has learned until then are none of the listener's concern.
+func (l *Listener) begin() {
+	l.hub.mu.Lock()
+	defer l.hub.mu.Unlock()
+	if l.hears && l.began.IsZero() {
+		l.began = time.Now()
+	}
 }
 
 // subscribe is Listen without the wait for the home. added says that there is a new channel.
@@ -316,6 +327,7 @@ func (l *Listener) Run(ctx context.Context, ready func()) error {
 func (l *Listener) release(home string, since time.Time) bool {
 	l.hub.mu.Lock()
 	defer l.hub.mu.Unlock()
+	l.failSkipped()
 	for l.home == home && l.ready < len(l.queue) && !l.queue[l.ready].arrived.After(since) {
 		l.ready++
 	}

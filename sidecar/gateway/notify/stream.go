@@ -231,6 +231,7 @@ func (h *Hub) takeState(s *stream, state *notifypb.State) {
 		if !deaf || s.version < l.version {
 			continue
 		}
+		l.failSkipped() // a sidecar that has restarted does not remember its terms
 		delete(l.deafSince, s.region)
 		if state.Leads || state.IdleForMicros >= 0 && state.IdleForMicros < now.Sub(since).Microseconds() {
 			l.missed(s.region, fmt.Errorf("region %s took writes before its notifications arrived here", s.region))

@@ -86,7 +86,7 @@ func (h *Hub) awaitsOthers(s *stream) bool {
 	first := s.held[0]
 	holdsEarlier := func(t *heldTerm) bool { return len(t.events) > 0 && precedes(t.terms, first.terms) }
 	for _, other := range h.streams {
-		if other == s || other.version == 0 { // a listener that lacks a stream fails if its region has led
+		if other == s || other.version == 0 { // see Listener.failSkipped
 			continue
 		}
 		if other.version < first.version || precedes(other.terms, first.terms) || slices.ContainsFunc(other.held, holdsEarlier) {
@@ -94,6 +94,20 @@ func (h *Hub) awaitsOthers(s *stream) bool {
 		}
 	}
 	return false
+}
+
+// failSkipped fails the listener if a region has begun a term while its stream was not in place. Nothing waits for such
+// a stream, because its region may be gone for good. So the listener asks before it passes on any notification, which may
+// be of a later term. The caller holds Hub.mu.
+func (l *Listener) failSkipped() {
+	for region, since := range l.deafSince {
+		if s := l.hub.streams[region]; l.began.IsZero() || s == nil || s.old {
+			continue
+		}
+		if opened := l.hub.cfg.Opened(region); opened.After(since) && opened.After(l.began) {
+			l.missed(region, fmt.Errorf("region %s has led while its notifications did not arrive here", region))
+		}
+	}
 }
 
 // releaseHeld gives the listeners all notifications that need not wait any longer. The caller holds mu.

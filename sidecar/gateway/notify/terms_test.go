@@ -19,11 +19,12 @@ type links struct {
 	regions  []string
 	sources  map[string]*source
 	onTheWay map[string][]*notifypb.Event
+	opened   map[string]time.Time
 }
 
 func newLinks() *links {
 	k := &links{regions: []string{"r1", "r2", "r3"}, sources: map[string]*source{}, onTheWay: map[string][]*notifypb.Event{}}
-	k.hub = New(Config{Region: "r1", Sources: func() []string { return k.regions }})
+	k.hub = New(Config{Region: "r1", Sources: func() []string { return k.regions }, Opened: func(region string) time.Time { return k.opened[region] }})
 	k.listener = k.hub.NewListener("elsewhere", true)
 	k.listener.set([]string{"c"})
 	for _, region := range k.regions {
@@ -32,6 +33,7 @@ func newLinks() *links {
 	}
 	k.settle()
 	k.listener.hears = true
+	k.listener.begin()
 	return k
 }
 
@@ -147,6 +149,35 @@ func TestWaitForTheFormerLeaderEnds(t *testing.T) {
 			c.then(k)
 			if failed := k.listener.err != nil; failed != c.fails || slices.Contains(k.heard(), "second") == c.fails || len(k.hub.streams["r2"].held) > 0 {
 				t.Errorf("heard %q, error %v, and %d terms are held", k.heard(), k.listener.err, len(k.hub.streams["r2"].held))
+			}
+		})
+	}
+}
+
+// The stream from r3 is down while r2 begins to lead. Only the log shows whether r3 has led before r2.
+func TestNothingFollowsAMissedTerm(t *testing.T) {
+	for name, c := range map[string]struct {
+		opened         time.Duration // since the stream broke
+		returns, fails bool
+	}{
+		"r3 has led long ago":                 {opened: -time.Hour},
+		"r3 has led meanwhile":                {opened: time.Second, fails: true},
+		"r3 has led, and has restarted since": {opened: time.Second, returns: true, fails: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			k := newLinks()
+			k.hub.broke(k.hub.streams["r3"], errors.New("EOF"))
+			k.opened = map[string]time.Time{"r3": time.Now().Add(c.opened)}
+			if c.returns {
+				k.hub.takeState(k.hub.streams["r3"], &notifypb.State{Version: k.hub.version, IdleForMicros: -1})
+			} else {
+				k.regions = k.regions[:2]
+			}
+			k.notify("r2", termOf("main", 3), "later")
+			k.settle()
+			k.listener.release("elsewhere", time.Now())
+			if taken := k.listener.Take(); (k.listener.err != nil) != c.fails || (len(taken) == 0) != c.fails {
+				t.Errorf("the session gets %v, error %v", taken, k.listener.err)
 			}
 		})
 	}

@@ -35,6 +35,9 @@ type Shards interface {
 	Leader(shard string) (region string, changed, moved <-chan struct{})
 	// OwnTerm reports whether this region leads a shard. The order of a later term of the shard is greater, in any region.
 	OwnTerm(shard string) (order [3]uint64, leads bool)
+	// Opened returns when this region last learned that a region has begun a term of any shard; zero: it has not. Unlike
+	// Leader, it shows every term, however short.
+	Opened(region string) time.Time
 	// TakesWrites reports whether clients can write in a shard in this region now.
 	TakesWrites(shard string) bool
 	// Fresh returns when this region's database shows every commit that was acknowledged

@@ -3,6 +3,7 @@ package routing
 import (
 	"cmp"
 	"slices"
+	"time"
 )
 
 // Term is a time in which this region leads a shard under one ballot.
@@ -43,4 +44,12 @@ func (l *Leaders) noteTerm(shards Shards, shard, leader string) {
 		l.terms = append(slices.DeleteFunc(slices.Clone(l.terms), ofShard), own...)
 		slices.SortFunc(l.terms, Term.Compare)
 	})
+}
+
+// Opened is Shards.Opened. It is zero until the sidecar has joined the cluster.
+func (l *Leaders) Opened(region string) time.Time {
+	if shards := l.Joined(); shards != nil {
+		return shards.Opened(region)
+	}
+	return time.Time{}
 }
