@@ -4,11 +4,11 @@
 # make test, and in full in make test-long.
 PACKAGES = $(patsubst quorate/%,./%,$(shell go list ./...))
 # make test runs these in full: units that have nothing to leave out, tests of single servers, and clusters.
-WHOLE_UNITS := ./deploy/sandbox/ports ./deploy/sandbox/relay ./paxosgroup/peer ./paxosgroup/slotlog/simdisk ./replication/entry ./replication/pgversion ./replication/sqltext \
-	./tick ./tracing/recent $(addprefix ./test/,cost eventually imports licences markdown overlay rules spelling sqlmap) \
+WHOLE_UNITS := ./backup ./deploy/jaeger ./sidecar ./tracing/wait ./deploy/sandbox/ports ./deploy/sandbox/relay ./paxosgroup/peer ./paxosgroup/slotlog/simdisk ./replication/entry ./replication/pgversion ./replication/sqltext \
+	./tick ./tracing/recent $(addprefix ./test/,cost eventually imports licences markdown overlay queue report rules skip spelling sqlmap) \
 	$(addprefix ./sidecar/host/,config cputuning credentials fdstore socket sparememory) $(addprefix ./sidecar/postgres/,activity pgwire) \
 	$(addprefix ./sidecar/status/,admin admin/adminserver diagnosis fanout health history machine replaystop site) \
-	./sidecar/cluster $(addprefix ./sidecar/cluster/,ledger neighbours placement role) $(addprefix ./sidecar/shard/,durablelog monitor pacing seeding shardlog verdict) \
+	./sidecar/cluster $(addprefix ./sidecar/cluster/,ledger neighbours placement role) $(addprefix ./sidecar/shard/,database durablelog monitor pacing restore seeding shardlog verdict) \
 	$(addprefix ./sidecar/checks/,compare doubt patrol schemaproof) ./sidecar/region/sqlviews $(addprefix ./sidecar/consumers/,archiver changefeed replicationslots) \
 	$(addprefix ./sidecar/operator/,console control diagnoser recovery recovery/merge) $(addprefix ./sidecar/gateway/,flow lookup routing)
 ONE_SERVER := ./replication/capture ./sidecar/gateway
@@ -31,16 +31,11 @@ RELEASE := ./backup/store ./test/release ./test/sim/mutants ./tracing
 # These generate their inputs, and take minutes of processor time in full. make test runs a part of all but the last four,
 # and make test-generated the short forms of the rest.
 GENERATING := ./paxosgroup ./paxosgroup/slotlog ./test/sim ./test/decoding ./test/differential ./test/parity ./test/values
-# make test-long leaves these out, and make test-release runs them with all of test/cluster. They have many regions or
-# clients, or much data.
-HEAVY_CLUSTERS := ^Test(BackupsGoOn|FlexibleQuorums|GrowAndShrink|RecoveryInterrupted|RegionsCompareThemselves|RulesOfFive|Runbooks|SlotsFollowTheMembers|SlotsKeepTheLog|ThreeOfFiveDestroyed|TransfersArePauses|WitnessAndLearner)$$|^TestOperations$$/^(index_builds_meet_faults|large_transaction|seed_killed_half_way)$$
-# QUARTER, from 0 to 3, limits make test-long to every fourth test of test/cluster and of the SAMPLED packages.
-# $(call other_quarters,PACKAGES) is the pattern of the tests that it leaves out.
-other_quarters = ^($(shell grep -ho '^func Test[[:alnum:]_]*' $(addsuffix /*_test.go,$(1)) | cut -c6- | LC_ALL=C sort -u | awk 'NR % 4 != $(QUARTER)' | paste -sd'|'))$$
-OTHER_CLUSTERS = $(if $(QUARTER),$(call other_quarters,./test/cluster))
-OTHER_SAMPLED = $(if $(QUARTER),$(call other_quarters,$(SAMPLED)))
-# A quarter of the clusters ends long before step-others, so that lane then takes these.
-AFTER_CLUSTERS = $(if $(QUARTER),./test/upgrade)
+# These tests of test/cluster have many regions or clients, or much data. make test-long leaves them out, and make test-release
+# runs them all.
+HEAVY_CLUSTERS := $(patsubst %,^Test%$$,BackupsGoOn FlexibleQuorums GrowAndShrink RecoveryInterrupted RegionsCompareThemselves RulesOfFive Runbooks \
+	SlotsFollowTheMembers SlotsKeepTheLog ThreeOfFiveDestroyed TransfersArePauses WitnessAndLearner) \
+	$(patsubst %,^TestOperations$$/^%$$,index_builds_meet_faults large_transaction seed_killed_half_way)
 SHORT_UNITS = $(filter-out $(WHOLE_UNITS) $(ONE_SERVER) $(CORE),$(PACKAGES))
 LONG = $(filter-out $(RELEASE) $(GENERATING),$(SHORT_UNITS))
 # Modules of their own: two Raft libraries; migration tools, drivers and frameworks.
@@ -89,7 +84,7 @@ step-cached-units:
 test: versions build ## units, single servers and four clusters, within five minutes
 	+@$(call steps,-j1 step-short-units step-whole-units step-sources step-mutants-fit step-one-server step-core,totals)
 
-# By default the last five commits count, beside what is not committed.
+# The changes since this commit, and those that are not committed, choose the tests of make test-changed. A queue runs their tests first.
 SINCE ?= HEAD~5
 test-changed: versions build ## the tests that the changes since the commit SINCE reach
 	+@$(call steps,step-changed)
@@ -115,49 +110,56 @@ step-whole-servers:
 step-core:
 	@$(WORN) $(GO_TEST) -timeout 10m -parallel 2 $(CORE)
 
-# Three lanes, because clusters spend much of their time waiting for leases and timeouts. step-cluster runs two
-# clusters at a time and step-others one; the steps that start none take turns in the third lane. LONG_STEPS chooses some.
-LONG_STEPS = cluster others others-worn sampled slow-one-server raft short-tools $(if $(AFTER_CLUSTERS),after-clusters)
-test-long: versions build ## the other tests that need no foreign program, and upgrades from the oldest and the newest release
+# The longer targets are queues of suites; see test/queue. A suite is one quoted argument. WITHIN, such as 70m, limits a
+# queue's time, and RECORD=1 writes the durations by which it orders the tests.
+QUEUE = QUORATE_BUILT='$(CURDIR)/bin' bin/report queue -results $(RESULTS) -since '$(SINCE)' $(if $(WITHIN),-within $(WITHIN)) $(if $(RECORD),-record) --
+# $(call any_of,PATTERNS) joins patterns that are separated by spaces.
+any_of = $(subst $() ,|,$(strip $(1)))
+LONG_SUITES = '-skip=$(call any_of,$(HEAVY_CLUSTERS)) ./test/cluster' \
+	'$(WORN) -skip=^Test($(CATALOG_SAMPLE)|$(REPLAY_SAMPLE))$$ $(SAMPLED)' \
+	'$(WORN) $(OTHERS_WORN)' \
+	'$(filter-out ./test/cluster $(SAMPLED) $(OTHERS_WORN),$(LONG))' \
+	'-run=$(SLOW_ONE_SERVER) $(ONE_SERVER)' \
+	'make step-raft' 'make step-short-tools'
+GENERATED_SUITES = '-short -run=^Test($(SLOW_CONSENSUS))$$ ./paxosgroup ./paxosgroup/slotlog' \
+	'$(WORN) ./test/differential ./test/values ./test/parity' \
+	'$(WORN) -run=^TestDecoding$$ ./test/decoding'
+# TURN, a number, chooses the newer version of PostgreSQL and the heavy cluster that make test-gate adds.
+TURN ?= 0
+# $(call in_turn,WORDS) is one of the words.
+in_turn = $(word $(shell echo $$(($(TURN) % $(words $(1)) + 1))),$(1))
+GATE_SUITES = $(LONG_SUITES) $(GENERATED_SUITES) '-cluster make step-cost' \
+	'SHORT=1 make step-race-units' 'SHORT=1 make step-race-bubbles' 'SHORT=1 make step-race-servers' \
+	'SHORT=1 VERSIONS=$(call in_turn,16 17 18) AT_ONCE=1 -cluster make step-versions' \
+	'-run=$(call in_turn,$(HEAVY_CLUSTERS)) ./test/cluster'
+
+long-programs:
 	@deploy/setup.sh plpgsql_check
 	@deploy/setup.sh iproute2
-	+@$(call steps,-j3 --keep-going $(addprefix step-,$(LONG_STEPS)))
-	@echo 'NOT RUN quorate/test/cluster $(HEAVY_CLUSTERS): make test-release runs these'
-	$(if $(OTHER_CLUSTERS),@echo 'NOT RUN quorate/test/cluster $(OTHER_CLUSTERS): make test-long without QUARTER runs these too')
-	$(if $(OTHER_SAMPLED),@echo 'NOT RUN $(SAMPLED) $(OTHER_SAMPLED): make test-long without QUARTER runs these too')
 
-step-cluster:
-	@$(GO_TEST) -timeout $(if $(OTHER_CLUSTERS),70m,2h) -parallel 2 -skip '$(HEAVY_CLUSTERS)$(if $(OTHER_CLUSTERS),|$(OTHER_CLUSTERS))' ./test/cluster
-step-others:
-	@$(GO_TEST) -timeout 40m -p 1 -parallel 1 $(filter-out ./test/cluster $(SAMPLED) $(AFTER_CLUSTERS) $(OTHERS_WORN),$(LONG))
-step-others-worn: step-others
-	@$(WORN) $(GO_TEST) -timeout 40m -p 1 -parallel 1 $(OTHERS_WORN)
-step-after-clusters: step-cluster
-	@$(GO_TEST) -timeout 40m -p 1 -parallel 1 $(AFTER_CLUSTERS)
-step-sampled:
-	@$(WORN) $(GO_TEST) -timeout 45m -p 1 $(if $(OTHER_SAMPLED),-skip '$(OTHER_SAMPLED)') $(SAMPLED)
-step-slow-one-server:
-	@$(GO_TEST) -timeout 15m -p 1 -run '$(SLOW_ONE_SERVER)' $(ONE_SERVER)
+test-long: versions build long-programs ## the other tests that need no foreign program, and upgrades from the oldest and the newest release
+	+@$(call steps,step-long)
+	@echo 'NOT RUN the HEAVY_CLUSTERS of test/suites.mk: make test-release runs these'
+
+test-generated: versions build ## short forms of the explorer, the log's crash test, the storms of elections and random SQL
+	+@$(call steps,step-generated)
+
+test-gate: versions build long-programs ## test-long, test-generated, race, cost, a newer PostgreSQL and a heavy cluster, as one queue
+	@deploy/setup.sh valgrind
+	+@$(call steps,step-gate)
+
+step-long:
+	@$(QUEUE) $(LONG_SUITES)
+step-generated:
+	@$(QUEUE) $(GENERATED_SUITES)
+step-gate:
+	@$(QUEUE) $(GATE_SUITES)
+step-cost:
+	@go run ./test/cost
 step-raft:
 	@$(STEP) go -C $(CONSENSUS) test -json -count=1 -timeout 10m ./...
 step-short-tools:
 	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 5m -short ./drivers
-
-test-generated: versions build ## short forms of the explorer, the log's crash test, the storms of elections and random SQL
-	+@$(call steps,-j1 --keep-going step-short-consensus step-short-differential step-short-values step-short-parity step-short-decoding)
-
-step-short-consensus:
-	@$(GO_TEST) -timeout 10m -short -run '^Test($(SLOW_CONSENSUS))$$' ./paxosgroup ./paxosgroup/slotlog
-	@$(call have_run,$(SLOW_CONSENSUS))
-step-short-differential:
-	@$(WORN) $(GO_TEST) -timeout 20m ./test/differential
-step-short-values:
-	@$(WORN) $(GO_TEST) -timeout 20m ./test/values
-step-short-parity:
-	@$(WORN) $(GO_TEST) -timeout 10m ./test/parity
-step-short-decoding:
-	@$(WORN) $(GO_TEST) -timeout 15m -run '^TestDecoding$$' ./test/decoding
-	@$(call have_run,Decoding)
 
 # WITHOUT names steps to leave out.
 RELEASE_STEPS := generating many-statements further-statements differential-mutants values newer-values mixed-values parity decoding race-units race-bubbles race-servers release chart tools pools applications clients pgcopydb pglogical upgrades versions many-groups speed chaos network packets stalls chaos-mutants

@@ -108,10 +108,17 @@ var (
 	buildErr  error
 )
 
+// builtVariable names a directory into which make has just built the commands. Without it, each of the queue's many
+// processes would spend a second on finding them up to date.
+const builtVariable = "QUORATE_BUILT"
+
 // Binaries builds the commands once in a test run and returns their directory.
 func Binaries(t testing.TB) string {
 	t.Helper()
 	postgrestest.SkipIfShort(t)
+	if dir := os.Getenv(builtVariable); dir != "" {
+		return dir
+	}
 	buildOnce.Do(func() {
 		root, err := checkout.Root()
 		if err != nil {

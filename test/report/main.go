@@ -2,13 +2,15 @@
 // a person needs of them.
 //
 //	report run FILE COMMAND [ARGUMENT…]
+//	report queue [FLAG…] SUITE…
 //	report measure PROGRAM [ARGUMENT…]
 //	report summary FILE…
 //	report totals FILE…
 //	report versions
 //
 // run prints one line for each package and the whole output of each failed test, as they come,
-// and ends with the command's exit code. measure is for go test -exec, and adds the processor time
+// and ends with the command's exit code. queue does the same for the suites of package queue, with
+// a line for each job. measure is for go test -exec, and adds the processor time
 // to a package's line. summary prints the ten slowest tests, the tests that were skipped with a
 // reason that begins with "NOT RUN", those that failed, and how many have passed, failed and been
 // skipped. totals prints only the last two. versions prints
@@ -31,6 +33,8 @@ func main() {
 	switch args := os.Args[1:]; {
 	case len(args) >= 3 && args[0] == "run":
 		err = run(os.Stdout, args[1], args[2:])
+	case len(args) >= 2 && args[0] == "queue":
+		err = runQueue(os.Stdout, args[1:])
 	case len(args) >= 2 && args[0] == "measure":
 		err = measure(os.Stdout, args[1:])
 	case len(args) >= 2 && (args[0] == "summary" || args[0] == "totals"):
@@ -38,7 +42,7 @@ func main() {
 	case len(args) == 1 && args[0] == "versions":
 		err = printVersions(os.Stdout)
 	default:
-		fmt.Fprintln(os.Stderr, "usage: report run FILE COMMAND [ARGUMENT…]\n       report measure PROGRAM [ARGUMENT…]\n       report summary|totals FILE…\n       report versions")
+		fmt.Fprintln(os.Stderr, "usage: report run FILE COMMAND [ARGUMENT…]\n       report queue [FLAG…] SUITE…\n       report measure PROGRAM [ARGUMENT…]\n       report summary|totals FILE…\n       report versions")
 		os.Exit(2)
 	}
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() > 0 {

@@ -31,9 +31,9 @@ else
 fi
 pattern=$(printf '^%s$|' "${tests[@]}" | sed 's,/,$/^,g; s,|$,,')
 
-# run_on MAJOR runs both lists, with at most three clusters at a time.
+# run_on MAJOR runs both lists, with at most three clusters at a time. AT_ONCE=1 makes that one.
 run_on() {
-	local status=0 name go_test=(go test -json -count=1 -vet=off -timeout 40m -p 2 -parallel 2)
+	local status=0 name go_test=(go test -json -count=1 -vet=off -timeout 40m -p "${AT_ONCE:-2}" -parallel "${AT_ONCE:-2}")
 	bin/report run "$results/$1-whole.json" "${go_test[@]}" "${whole[@]}" || status=1
 	bin/report run "$results/$1-parts.json" "${go_test[@]}" -run "$pattern" "${parts[@]}" || status=1
 	# go test succeeds if a name matches nothing.

@@ -1,0 +1,124 @@
+package queue
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Job is one process: a command, or a test program that runs some tests of its package.
+type Job struct {
+	Suite    Suite
+	Package  string // Package is empty for a command.
+	Tests    []string
+	Cluster  bool
+	Expected time.Duration
+
+	change change
+}
+
+func (j Job) String() string {
+	switch len(j.Tests) {
+	case 0:
+		return strings.Join(j.Suite.Command, " ")
+	case 1:
+		return Key(j.Package, j.Tests[0])
+	}
+	return fmt.Sprintf("%s %s and %d more", j.Package, j.Tests[0], len(j.Tests)-1)
+}
+
+// change says how near to a test the sources have changed. Lower values run first.
+type change int
+
+const (
+	inItsFile change = iota
+	inItsPackage
+	elsewhere
+)
+
+const (
+	// unknown is expected of a command, or of a test that can start clusters, if Durations lacks it.
+	unknown = time.Minute
+	// quick is less than it takes to start a cluster.
+	quick = 2 * time.Second
+	// batchMax bounds a job of several tests. Such tests share a server and its installed schema, which each job has to
+	// set up again.
+	batchMax = 3 * time.Minute
+)
+
+// Plan cuts the suites into jobs, and returns these in the order in which they should start. Each test that a suite
+// chooses is in exactly one of that suite's jobs. A test that starts a cluster gets a job of its own.
+func Plan(suites []Suite, packages map[string]Package, durations Durations, changedFiles []string) ([]Job, error) {
+	var jobs []Job
+	for _, s := range suites {
+		if s.Command != nil {
+			job := Job{Suite: s, Cluster: s.Cluster, change: elsewhere}
+			job.Expected = cmp.Or(durations[job.String()], unknown)
+			jobs = append(jobs, job)
+			continue
+		}
+		before := len(jobs)
+		for _, name := range s.Packages {
+			jobs = append(jobs, cut(s, name, packages[name], durations, changedFiles)...)
+		}
+		if len(jobs) == before {
+			return nil, fmt.Errorf("the suite of %s chooses no test", strings.Join(s.Packages, " "))
+		}
+	}
+	slices.SortStableFunc(jobs, func(a, b Job) int {
+		return cmp.Or(cmp.Compare(a.change, b.change), cmp.Compare(b.Expected, a.Expected))
+	})
+	return jobs, nil
+}
+
+// cut returns the jobs of one package. The tests keep their order within a job.
+func cut(s Suite, name string, p Package, durations Durations, changedFiles []string) []Job {
+	var jobs []Job
+	filling := map[change]int{} // filling has the index of the job that takes further tests.
+	for _, test := range p.Tests {
+		if !s.chooses(test.Name) {
+			continue
+		}
+		expected, known := durations[Key(name, test.Name)]
+		if !known && p.Cluster {
+			expected = unknown
+		}
+		near := changeNear(test, changedFiles)
+		at, exists := filling[near]
+		alone := p.Cluster && expected >= quick
+		switch {
+		case s.Run != "" && len(jobs) > 0:
+			at = 0
+		case alone || !exists || jobs[at].Expected+expected > batchMax:
+			at = len(jobs)
+			jobs = append(jobs, Job{Suite: s, Package: name, Cluster: p.Cluster, change: near})
+			if !alone {
+				filling[near] = at
+			}
+		}
+		job := &jobs[at]
+		job.Tests, job.Expected, job.change = append(job.Tests, test.Name), job.Expected+expected, min(job.change, near)
+	}
+	return jobs
+}
+
+// changeNear counts a file in a folder below a package as the package's, because packages embed and read such files.
+func changeNear(test Test, changedFiles []string) change {
+	inPackage := func(file string) bool {
+		dir := path.Dir(test.File)
+		if path.Ext(file) == ".go" {
+			return path.Dir(file) == dir
+		}
+		return strings.HasPrefix(file, dir+"/") && path.Ext(file) != ".md"
+	}
+	switch {
+	case slices.Contains(changedFiles, test.File):
+		return inItsFile
+	case slices.ContainsFunc(changedFiles, inPackage):
+		return inItsPackage
+	}
+	return elsewhere
+}
