@@ -88,11 +88,21 @@ func (db *Server) breakOnce(ctx context.Context, conn *pgx.Conn) (ended, freed [
 }
 
 // withRescue runs a check. A lock on a catalog of the maintenance database blocks the check itself, so a slow one gets help
-// from another database.
+// from another database. While the region is in a hurry, that help is repeated: a holder may not have used up its time yet.
 func (db *Server) withRescue(ctx context.Context, check func() error) error {
+	checking, checked := context.WithCancel(ctx)
 	rescued := make(chan error, 1)
-	slow := time.AfterFunc(holdingMax, func() { rescued <- db.breakFromTemplate(ctx) })
+	slow := time.AfterFunc(holdingMax, func() {
+		err := db.breakFromTemplate(ctx)
+		for tick.Wait(checking, deadlocksEvery) == nil {
+			if db.isHurried() {
+				err = db.breakFromTemplate(ctx)
+			}
+		}
+		rescued <- err
+	})
 	err := check()
+	checked()
 	if slow.Stop() {
 		return err
 	}
@@ -110,6 +120,10 @@ func (db *Server) breakFromTemplate(ctx context.Context) error {
 	defer pgsession.Close(conn)
 	ended, freed, err := db.breakOnce(ctx, conn)
 	db.reportBroken(ended, freed)
+	if err != nil {
+		return err
+	}
+	_, err = db.passBlockers(ctx, conn)
 	return err
 }
 

@@ -150,13 +150,34 @@ func TestDeadlockInTheMaintenanceDatabase(t *testing.T) {
 	}
 }
 
+// A client that holds such a lock gives way to a change of role, although the check cannot run in that database.
+func TestBlockerInTheMaintenanceDatabase(t *testing.T) {
+	t.Parallel()
+	s := postgrestest.Start(t, nil)
+	holder := postgrestest.Connect(t, s, "postgres")
+	postgrestest.Exec(t, holder, "BEGIN", "LOCK pg_proc")
+	breakDeadlocksFor(t, s.DSN("postgres"), roleChange{})
+	eventually.True(t, time.Minute, "the holder's session ends", func() bool { return holder.Ping(t.Context()) != nil })
+}
+
+// roleChange is the Urgency of a region whose role changes.
+type roleChange struct{}
+
+func (roleChange) ChangesRole() bool          { return true }
+func (roleChange) VetsFor(time.Duration) bool { return false }
+
 // breakDeadlocks runs a sidecar's check until stop is called or the test ends.
-func breakDeadlocks(t *testing.T, dsn string) (stop func()) {
+func breakDeadlocks(t *testing.T, dsn string) (stop func()) { return breakDeadlocksFor(t, dsn, nil) }
+
+func breakDeadlocksFor(t *testing.T, dsn string, urgency Urgency) (stop func()) {
 	cfg := &config.Config{}
 	cfg.Postgres.DSN, cfg.Postgres.ApplicationName = dsn, "quorate"
 	db, err := New(Config{Postgres: cfg.Postgres, Shard: "main", Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
+	}
+	if urgency != nil {
+		db.HurryFor(urgency)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
