@@ -4,11 +4,13 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
+	"quorate/test/eventually"
 )
 
 // Transactions wait for each other, or fail, where a follower would stop or differ otherwise, and only there.
@@ -261,6 +263,14 @@ func (o *overlapping) serializableTenants(t *testing.T) {
 	const claims = "SELECT count(*) FROM quorate.claim"
 	for range 260 {
 		postgrestest.Exec(t, o.client, "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT quorate.keep_footprint('COMMENT', pg_current_snapshot(), '{}', '{key}'); COMMIT")
+	}
+	// A claim is kept for every snapshot that does not show its transaction, also for one of autovacuum.
+	last := query[string](t, o.client, "SELECT pg_current_xact_id()::text")
+	for _, passed := range []string{
+		"SELECT pg_snapshot_xmin(pg_current_snapshot()) > '%s'",
+		"SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND age(backend_xmin) >= age('%s'::xid8::xid))",
+	} {
+		eventually.True(t, time.Minute, "all snapshots show the claims", func() bool { return query[bool](t, o.own, fmt.Sprintf(passed, last)) })
 	}
 	before := query[int](t, o.own, claims)
 	if _, err := catalog.SendUnreported(ctx(t), o.own, false, 0); err != nil {
