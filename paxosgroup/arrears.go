@@ -78,9 +78,27 @@ func (r *Replica) arrearsOf(p *peer) (overdue Slot, age time.Duration) {
 	return r.choices.behind(p.chosen, r.now)
 }
 
-// noteArrears takes what a heartbeat says about them.
+// lagSources is what reports of lag rest on.
+type lagSources struct {
+	ballot   Ballot  // of the last heartbeat that told of arrears
+	sentAt   Instant // of that heartbeat
+	ledUntil Instant // when a quorum last confirmed a leadership of this replica that has ended
+}
+
+// noteArrears takes what a heartbeat says about them. One that was overtaken has waited behind a backlog, and
+// its age lacks that time.
 func (r *Replica) noteArrears(m Message) {
-	if m.Overdue > r.chosen && m.Lacks > 0 {
+	overtaken := m.Ballot == r.lag.ballot && m.SentAt <= r.lag.sentAt
+	if m.Overdue > r.chosen && m.Lacks > 0 && !overtaken {
 		r.arrears = Arrears{Slot: m.Overdue, Since: r.now.Add(-m.Lacks)}
+		r.lag.ballot, r.lag.sentAt = m.Ballot, m.SentAt
 	}
+}
+
+// leaderLastKnown returns Status.LeaderLastKnown.
+func (r *Replica) leaderLastKnown() Instant {
+	if r.role == Leader || !r.leader.IsZero() {
+		return 0
+	}
+	return max(r.leaderHeard, r.lag.ledUntil, r.begun, 1)
 }

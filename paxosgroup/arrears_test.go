@@ -58,3 +58,32 @@ func TestOutdatedPrefixGivesNoArrears(t *testing.T) {
 		t.Errorf("the leader reports that it has lacked slot %d for %v", overdue, age)
 	}
 }
+
+func TestOvertakenHeartbeatLeavesTheArrears(t *testing.T) {
+	r := Replica{now: Instant(time.Hour)}
+	leader := Ballot{Counter: 1, Replica: 2}
+	r.noteArrears(Message{Ballot: leader, SentAt: Instant(time.Minute), Overdue: 7, Lacks: 50 * time.Second})
+	r.noteArrears(Message{Ballot: leader, SentAt: Instant(12 * time.Second), Overdue: 7, Lacks: 2 * time.Second})
+	if age := r.now.Sub(r.arrears.Since); age != 50*time.Second {
+		t.Errorf("the oldest missing slot is %v old", age)
+	}
+}
+
+func TestReplicasKnowSinceWhenTheyHaveNoLeader(t *testing.T) {
+	w := newSlowLink(t, nil)
+	for range 5000 {
+		w.pass(0, 0)
+	}
+	cut := w.now
+	for _, r := range w.rs {
+		if at := r.Status().LeaderLastKnown; at != 0 {
+			t.Errorf("replica %d of an idle group knows no leader since %v", r.ID(), at)
+		}
+		for now := cut; now < cut.Add(time.Minute); now = now.Add(10 * time.Millisecond) {
+			r.Tick(now) // and no message arrives
+		}
+		if at := r.Status().LeaderLastKnown; at > cut || at < cut.Add(-time.Second) {
+			t.Errorf("replica %d was cut off at %v, and knows no leader since %v", r.ID(), cut, at)
+		}
+	}
+}

@@ -411,6 +411,7 @@ func (r *Replica) stepDown(why Reason) {
 		r.ended = Ending{Ballot: r.ballot, Reason: why.shortened()}
 		r.released, r.releasedAsOf, r.successor = r.ballot, r.chosen, 0
 		r.releaseAt = r.now.Add(2 * r.cfg.TickInterval)
+		r.lag.ledUntil = max(r.lag.ledUntil, r.confirmedAt(&r.quorums))
 	}
 	r.role, r.stage, r.ballot = Follower, idle, Ballot{}
 	wanted := r.lead.change != nil

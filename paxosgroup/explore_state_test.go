@@ -33,7 +33,7 @@ var (
 	durationType = reflect.TypeFor[time.Duration]()
 	untouched    = map[reflect.Type]bool{ // neither state nor deep
 		reflect.TypeFor[Config](): true, reflect.TypeFor[Storage](): true, reflect.TypeFor[*rand.Rand](): true,
-		reflect.TypeFor[Reason](): true, reflect.TypeFor[Ending](): true, // for logs only
+		reflect.TypeFor[Reason](): true, reflect.TypeFor[Ending](): true, reflect.TypeFor[lagSources](): true, // for logs and reports only
 	}
 )
 

@@ -73,6 +73,7 @@ type Replica struct {
 	fetch    fetchState
 	choices  choices
 	arrears  Arrears
+	lag      lagSources
 
 	// Lease as a grantor.
 	grantedTo    Ballot

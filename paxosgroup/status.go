@@ -7,7 +7,7 @@ func (r *Replica) Status() Status {
 	s := Status{
 		ID: r.cfg.ID, Role: r.role, Leader: r.leader.Replica, Ballot: r.highest, Promised: r.promised,
 		Base: r.base.Slot, Chosen: r.chosen, Judge: r.judge, Membership: r.membership, Void: r.void,
-		Contacts: r.contacts, Change: r.changeState(), Arrears: r.arrears,
+		Contacts: r.contacts, Change: r.changeState(), Arrears: r.arrears, LeaderLastKnown: r.leaderLastKnown(),
 		Ended: r.ended, Openings: r.openings, OpeningTook: r.openingTook, OpeningTotal: r.openingTotal,
 	}
 	if r.role != Leader {

@@ -345,6 +345,10 @@ type Status struct {
 	Arrears    Arrears
 	Ended      Ending // the last leadership that ended
 
+	// LeaderLastKnown is 0 while the replica leads or knows a leader. Otherwise it is when the replica last heard one, or
+	// was confirmed as one, or else when it started. Others may have chosen any number of slots since.
+	LeaderLastKnown Instant
+
 	// Of the terms that this replica opened since start: how many, and from the
 	// beginning of the candidacy to the opening chosen, of the last and of all.
 	Openings     uint64

@@ -90,12 +90,12 @@ groups:
           description: "It is replaced by a copy of another region by itself."
           runbook: docs/troubleshooting.md#replay-stopped
       - alert: QuorateReplayBehind
-        expr: quorate_replay_lag_seconds > 10
+        expr: quorate_replay_lag_seconds > 10 unless on (job) max by (job) (quorate_writable) == 0 # without any leader every lag grows, and QuorateNoLeader fires
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The database at {{ $labels.instance }} is {{ $value | humanizeDuration }} behind"
-          description: "Commits become slower while most databases are behind."
+          description: "Its replay is slow, or it hears no leader. Commits become slower while most databases are behind."
           runbook: docs/troubleshooting.md#replay-is-behind
       - alert: QuorateCommitsSlow
         expr: histogram_quantile(0.99, sum by (job, le) (rate(quorate_commit_wait_seconds_bucket[5m]))) > 1

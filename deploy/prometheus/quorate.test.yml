@@ -189,6 +189,19 @@ tests:
       - expr: count(ALERTS{alertname="QuorateReplayBehind",alertstate="firing"}) or vector(0)
         eval_time: 10m
         exp_samples: [{labels: '{}', value: 1}]
+  - name: QuorateReplayBehind, only while some region takes writes
+    interval: 1m
+    input_series:
+      - {series: 'quorate_replay_lag_seconds{job="quorate",instance="a"}', values: '0+60x20'}
+      - {series: 'quorate_writable{job="quorate",instance="a"}', values: '0x20'}
+      - {series: 'quorate_writable{job="quorate",instance="b"}', values: '1x10 0x10'}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="QuorateReplayBehind",alertstate="firing"}) or vector(0)
+        eval_time: 10m
+        exp_samples: [{labels: '{}', value: 1}]
+      - expr: count(ALERTS{alertname="QuorateReplayBehind",alertstate="firing"}) or vector(0)
+        eval_time: 20m
+        exp_samples: [{labels: '{}', value: 0}]
   - name: QuorateReplayBehind, all is well
     interval: 1m
     input_series:

@@ -74,6 +74,16 @@ func (s *Shard) ownLag(standsStill bool, now time.Time) time.Duration {
 	return max(s.role.catchUp.Lag(now, uint64(learned-min(learned, applied)), s.view.chosenAt.lag(applied, learned, now)), s.unreceived(learned))
 }
 
+// leaderlessLag returns the age of the oldest commit that a region without a leader may lack. Such a region cannot tell an
+// idle cluster from one that goes on without it, so it must not report that it lacks nothing. An ordinary election
+// takes little more than a lease, and does not count.
+func leaderlessLag(st paxosgroup.Status, now paxosgroup.Instant, lease time.Duration) time.Duration {
+	if since := now.Sub(st.LeaderLastKnown); st.LeaderLastKnown != 0 && since > max(2*lease, leaderWithin) {
+		return since
+	}
+	return 0
+}
+
 // answerAgeMax is how old another region's latest answer can be. That region may have younger entries by now.
 const answerAgeMax = 3 * time.Second
 

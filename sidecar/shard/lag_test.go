@@ -7,6 +7,25 @@ import (
 	"quorate/paxosgroup"
 )
 
+func TestLagWithoutALeader(t *testing.T) {
+	const lease, now = 1500 * time.Millisecond, paxosgroup.Instant(time.Hour)
+	for _, tc := range []struct {
+		name        string
+		lastKnown   paxosgroup.Instant
+		lease, want time.Duration
+	}{
+		{"a leader is known, however idle", 0, lease, 0},
+		{"an ordinary election", now.Add(-2 * time.Second), lease, 0},
+		{"an election after a long lease", now.Add(-12 * time.Second), 10 * time.Second, 0},
+		{"a start with a short lease", now.Add(-2 * time.Second), 300 * time.Millisecond, 0},
+		{"cut off", now.Add(-time.Minute), lease, time.Minute},
+	} {
+		if got := leaderlessLag(paxosgroup.Status{LeaderLastKnown: tc.lastKnown}, now, tc.lease); got != tc.want {
+			t.Errorf("%s: the lag is %v, want %v", tc.name, got, tc.want)
+		}
+	}
+}
+
 // A region that has been down for an hour must not be called as old as the process.
 func TestOldSlotsKeepTheirAge(t *testing.T) {
 	const slots = 200_000 // one a second

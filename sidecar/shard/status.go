@@ -91,6 +91,10 @@ func (s *Shard) Assess() (admin.RegionStatus, *health.Report) {
 	}
 	found := s.problems(&r, st)
 	r.Healthy, r.Health, r.Problems = found.Healthy(), found.String(), found.Kinds()
+	// This follows the problems, because HEALTH names the missing leader, and must not blame replay.
+	if !s.onlyLog() && s.Apart() {
+		r.Lag = max(r.Lag, leaderlessLag(st, now, s.cfg.Current().Consensus.LeaseDuration))
+	}
 	return r, found
 }
 

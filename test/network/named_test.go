@@ -97,6 +97,39 @@ func TestLagOfARegionThatIsCutOff(t *testing.T) {
 	})
 }
 
+// Neither region can know whether it lacks commits. The first was a follower, and the second was the leader.
+func TestRegionWithoutALeaderClaimsNoLagOfZero(t *testing.T) {
+	onlyWithAll(t)
+	s := start(t, "cubic", cluster.Options{})
+	for _, region := range []string{"r3", "r1"} {
+		conn := s.Connect(region)
+		awaitLag := func(what string, holds func(seconds float64) bool) {
+			s.Eventually(time.Minute, what+" in "+region, func(ctx context.Context) error {
+				var inSQL float64
+				if conn.IsClosed() { // a leader ends its sessions when it steps down
+					conn = s.Connect(region)
+				}
+				if err := conn.QueryRow(ctx, "SELECT lag_seconds FROM quorate.status").Scan(&inSQL); err != nil {
+					return err
+				}
+				inMetric, ofShard := s.metric(region, "quorate_replay_lag_seconds"), s.metric(region, `quorate_shard_replay_lag_seconds{shard="main"}`)
+				if !holds(inSQL) || !holds(inMetric) || !holds(ofShard) {
+					return fmt.Errorf("%.1f s in SQL, and %.1f and %.1f s in the metrics", inSQL, inMetric, ofShard)
+				}
+				return nil
+			})
+		}
+		cut := time.Now()
+		s.SetDark(region, true)
+		awaitLag("the time since the cut as the lag", func(seconds float64) bool { return seconds > 11 && seconds < time.Since(cut).Seconds()+2 })
+		if s.metric(region, `quorate_health_problem{code="replay_behind",severity="note"}`) != 0 {
+			t.Errorf("HEALTH of %s blames replay", region)
+		}
+		s.SetDark(region, false)
+		awaitLag("no lag", func(seconds float64) bool { return seconds == 0 })
+	}
+}
+
 func TestLossIsNamed(t *testing.T) {
 	onlyWithAll(t)
 	for congestion, advice := range map[string]string{"bbr": "ss -tin", "lock cubic": "modprobe tcp_bbr"} {
