@@ -41,6 +41,7 @@ func (l listener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		tune(tcp, 0) // the server's pings find a silent caller
+		return &pacedConn{TCPConn: tcp}, nil
 	}
 	return conn, err
 }

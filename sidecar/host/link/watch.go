@@ -19,7 +19,7 @@ type link struct {
 
 // conn is a connection whose counters go into those of its link.
 type conn struct {
-	*net.TCPConn
+	*pacedConn
 	dialer *Dialer
 	link   *link
 	use    Use
@@ -40,7 +40,7 @@ func (d *Dialer) watch(address string, tcp *net.TCPConn, use Use) *conn {
 		}
 		d.links[address] = l
 	}
-	c := &conn{TCPConn: tcp, dialer: d, link: l, use: use, opened: time.Now()}
+	c := &conn{pacedConn: &pacedConn{TCPConn: tcp}, dialer: d, link: l, use: use, opened: time.Now()}
 	control(tcp, func(fd int) { l.algorithm, _ = unix.GetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_CONGESTION) })
 	l.conns[c] = struct{}{}
 	return c
@@ -67,13 +67,27 @@ func (c *conn) Close() error {
 	return c.TCPConn.Close()
 }
 
-// count adds to the link what the connection has done since the last call. It returns nil if the kernel does not tell.
-func (c *conn) count() (info *unix.TCPInfo) {
-	control(c.TCPConn, func(fd int) {
+// infoOf returns nil if the connection is closed, or the kernel does not tell.
+func infoOf(conn *net.TCPConn) (info *unix.TCPInfo) {
+	control(conn, func(fd int) {
 		if got, err := unix.GetsockoptTCPInfo(fd, unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
 			info = got
 		}
 	})
+	return info
+}
+
+// Acknowledged returns how many bytes the other end has received without a gap; 0 if the kernel does not tell.
+func (c *conn) Acknowledged() uint64 {
+	if info := infoOf(c.TCPConn); info != nil {
+		return info.Bytes_acked
+	}
+	return 0
+}
+
+// count adds to the link what the connection has done since the last call. It returns nil if the kernel does not tell.
+func (c *conn) count() *unix.TCPInfo {
+	info := infoOf(c.TCPConn)
 	if info == nil {
 		return nil
 	}
