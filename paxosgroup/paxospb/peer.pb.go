@@ -40,7 +40,7 @@ type Hello struct {
 	HeardOn       []*Disk  `protobuf:"bytes,12,rep,name=heard_on,json=heardOn,proto3" json:"heard_on,omitempty"`
 	StatesLeases  bool     `protobuf:"varint,13,opt,name=states_leases,json=statesLeases,proto3" json:"states_leases,omitempty"` // its messages have lease_ns, so that its lease may differ
 	TakesBeats    bool     `protobuf:"varint,14,opt,name=takes_beats,json=takesBeats,proto3" json:"takes_beats,omitempty"`       // it accepts a stream with the next field
-	Beats         bool     `protobuf:"varint,15,opt,name=beats,proto3" json:"beats,omitempty"`                                   // the stream shares the first connection, and is for beats that pass a backlog there
+	Beats         bool     `protobuf:"varint,15,opt,name=beats,proto3" json:"beats,omitempty"`                                   // the stream shares the first connection, and is for beats that pass a backlog there; with bulk, it has a connection of its own
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -41,12 +41,14 @@ type watchedConn struct {
 	net.Conn
 	sender *sender
 	track  *tracker
+	meter  *meter
 }
 
 // Write notes the departure if gRPC has taken all that there is to send, so that b is the rest of it.
 func (c watchedConn) Write(b []byte) (int, error) {
 	s := c.sender
 	last := s.accept.state.Load() != departed && c.track.unwritten.Load() == 0 && !s.hasQueued()
+	c.meter.written.Add(uint64(len(b)))
 	n, err := c.Conn.Write(b)
 	if last {
 		s.accept.state.Store(departed)

@@ -7,7 +7,8 @@
 //     a second one, on a connection of its own, for bulk: chosen entries that
 //     are fetched, and large promises. Between the two there is no order, nor
 //     does one ever hold up the other. Beats, which keep leases, need no order: they pass
-//     a backlog by a third stream, on the first connection.
+//     a backlog by a third stream, on the first connection. Copies of them, and of reports
+//     of lag, take a third connection, but only while the bytes of the first one keep arriving.
 //   - Send never blocks and never waits to gather a batch: on an idle link the
 //     caller itself hands the frame to gRPC, a busy one sends what has gathered
 //     meanwhile in one frame. What several peers are sent is encoded once.

@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"quorate/paxosgroup"
 	"quorate/paxosgroup/paxospb"
 )
 
@@ -13,7 +14,12 @@ import (
 // comes after each 16 KiB of the first.
 //
 // That stream shares the connection on purpose. If entries stop arriving, for example because large packets vanish, beats
-// stop too, and the followers elect another leader. On a connection of their own they would keep a useless leader in office.
+// stop too, and the followers elect another leader. On links below 2 Mbit/s this lane is too slow: see bypass.go.
+
+// isBeat reports whether m is a beat, or the answer to one.
+func isBeat(m *paxosgroup.Message) bool {
+	return m.Kind == paxosgroup.MsgBeat || m.Kind == paxosgroup.MsgBeatAck
+}
 
 // passingLane takes the beats that must not wait.
 type passingLane struct {
@@ -59,7 +65,12 @@ func (s *sender) passBeats(ctx context.Context, conn *grpc.ClientConn, track *tr
 			f.flushed, f.disks = s.transport.flushed(f.disks)
 		}
 	}
-	for { // an error in sending is io.EOF, and receiving returns the cause
+	return endOf(stream) // an error in sending is io.EOF, and receiving returns the cause
+}
+
+// endOf discards the replies on a stream, and returns why it has ended.
+func endOf(stream paxospb.Peer_MessagesClient) error {
+	for {
 		if _, err := stream.Recv(); err != nil {
 			return err
 		}

@@ -68,7 +68,7 @@ func (s *server) Messages(stream paxospb.Peer_MessagesServer) error {
 			return status.Error(codes.Unavailable, errStopping.Error())
 		case id := <-welcome:
 			if mute.Stop(); id.beats {
-				alive.Stop() // the replies of the other stream on this connection are enough
+				alive.Stop() // the replies of the first stream are enough
 			}
 			reply.Hello = t.hello(id.from)
 			if err := stream.Send(reply); err != nil {

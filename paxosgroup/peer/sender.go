@@ -27,6 +27,7 @@ type sender struct {
 	wake      chan struct{} // holds a token when the queue has something that kick has not sent
 	accept    departure
 	passing   atomic.Pointer[passingLane] // nil: the connection has none
+	bypass    atomic.Pointer[bypass]      // nil: there is none
 
 	// sending is held while a frame is passed to gRPC, which may block unless track
 	// says that it cannot. If both are needed, take it before mu.
@@ -271,19 +272,10 @@ func (s *sender) run(ctx context.Context) {
 	}
 }
 
-// stream opens one stream and sends on it until it breaks.
-func (s *sender) stream(ctx context.Context, established func()) error {
-	cfg := &s.transport.cfg
-	track := new(tracker)
-	dial := func(ctx context.Context, address string) (net.Conn, error) {
-		conn, err := cfg.Dial(ctx, address, s.bulk)
-		if err != nil || s.bulk {
-			return conn, err
-		}
-		return watchedConn{conn, s, track}, nil
-	}
+// newClient returns a connection to the peer, which is opened at its first use.
+func (s *sender) newClient(dial func(ctx context.Context, address string) (net.Conn, error)) (*grpc.ClientConn, error) {
 	conn, err := grpc.NewClient("passthrough:///"+s.address,
-		grpc.WithTransportCredentials(cfg.Credentials),
+		grpc.WithTransportCredentials(s.transport.cfg.Credentials),
 		grpc.WithContextDialer(dial),
 		grpc.WithDisableRetry(),
 		grpc.WithReadBufferSize(32<<10),
@@ -291,7 +283,50 @@ func (s *sender) stream(ctx context.Context, established func()) error {
 		grpc.WithStaticStreamWindowSize(replyWindowBytes), // else gRPC measures the link with pings
 		grpc.WithDefaultCallOptions(grpc.CallContentSubtype(codecName)))
 	if err != nil {
-		return fmt.Errorf("dial: %w", err)
+		return nil, fmt.Errorf("dial: %w", err)
+	}
+	return conn, nil
+}
+
+// greet opens a stream, and returns it with the peer's hello if the expected replica has answered.
+func (s *sender) greet(ctx context.Context, conn *grpc.ClientConn, hello *paxospb.Hello) (paxospb.Peer_MessagesClient, *paxospb.Hello, error) {
+	stream, err := paxospb.NewPeerClient(conn).Messages(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	// An error in sending is io.EOF; receiving returns the cause.
+	_ = stream.SendMsg(&frame{hello: hello})
+	reply, err := stream.Recv()
+	if err != nil {
+		return nil, nil, err
+	}
+	h, cfg := reply.GetHello(), &s.transport.cfg
+	if h.GetClusterId() != cfg.ClusterID || h.GetSender() != uint32(s.id) || h.GetVersion() != ProtocolVersion {
+		return nil, nil, status.Errorf(codes.FailedPrecondition, "expected replica %d of cluster %q in protocol version %d, but replica %d of cluster %q in version %d answered: correct the address or the cluster id",
+			s.id, cfg.ClusterID, ProtocolVersion, h.GetSender(), h.GetClusterId(), h.GetVersion())
+	}
+	if _, err := s.transport.vouch(stream.Context(), s.id); err != nil {
+		return nil, nil, err
+	}
+	return stream, h, nil
+}
+
+// stream opens one stream and sends on it until it breaks.
+func (s *sender) stream(ctx context.Context, established func()) error {
+	cfg := &s.transport.cfg
+	track, meter := new(tracker), new(meter)
+	conn, err := s.newClient(func(ctx context.Context, address string) (net.Conn, error) {
+		conn, err := cfg.Dial(ctx, address, s.bulk)
+		if err != nil || s.bulk {
+			return conn, err
+		}
+		if metered, ok := conn.(Metered); ok {
+			meter.conn.Store(&metered)
+		}
+		return watchedConn{conn, s, track, meter}, nil
+	})
+	if err != nil {
+		return err
 	}
 	defer conn.Close()
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -306,26 +341,13 @@ func (s *sender) stream(ctx context.Context, established func()) error {
 		return err
 	}
 
-	stream, err := paxospb.NewPeerClient(conn).Messages(ctx)
+	hello := s.transport.hello(s.id)
+	hello.Bulk = s.bulk
+	stream, theirs, err := s.greet(ctx, conn, hello)
 	if err != nil {
 		return because(err)
 	}
-	f := &frame{hello: s.transport.hello(s.id)}
-	f.hello.Bulk = s.bulk
-	// An error in sending is io.EOF; receiving returns the cause.
-	_ = stream.SendMsg(f)
-	reply, err := stream.Recv()
-	if err != nil {
-		return because(err)
-	}
-	if h := reply.GetHello(); h.GetClusterId() != cfg.ClusterID || h.GetSender() != uint32(s.id) || h.GetVersion() != ProtocolVersion {
-		return status.Errorf(codes.FailedPrecondition, "expected replica %d of cluster %q in protocol version %d, but replica %d of cluster %q in version %d answered: correct the address or the cluster id",
-			s.id, cfg.ClusterID, ProtocolVersion, h.GetSender(), h.GetClusterId(), h.GetVersion())
-	}
-	if _, err := s.transport.vouch(stream.Context(), s.id); err != nil {
-		return err
-	}
-	if err := s.transport.meet(reply.GetHello()); err != nil {
+	if err := s.transport.meet(theirs); err != nil {
 		return status.Error(codes.FailedPrecondition, err.Error())
 	}
 	if met := cfg.Met; met != nil {
@@ -348,9 +370,12 @@ func (s *sender) stream(ctx context.Context, established func()) error {
 		}
 	}()
 	defer func() { <-received }()
-	if !s.bulk && reply.GetHello().GetTakesBeats() {
+	if !s.bulk && theirs.GetTakesBeats() {
 		var passing sync.WaitGroup
 		passing.Go(func() { cancel(s.passBeats(ctx, conn, track)) })
+		if meter.conn.Load() != nil {
+			passing.Go(func() { s.keepBypass(ctx, meter) })
+		}
 		defer passing.Wait()
 	}
 	defer cancel(nil)

@@ -32,7 +32,7 @@ type Config struct {
 	ClusterID string
 	Self      paxosgroup.ReplicaID
 	// Deliver takes what arrived from one peer. It is called from one goroutine
-	// a stream, of which a peer has two, and should not block: what waits behind it
+	// a stream, of which a peer has up to four, and should not block: what waits behind it
 	// are heartbeats too. The batch itself is used again when it returns; what its
 	// messages refer to is not.
 	Deliver func(from paxosgroup.ReplicaID, batch []GroupMessage)
@@ -68,8 +68,9 @@ type Config struct {
 	// durations of its grants is refused if it has another; 0: not looked at.
 	LeaseDuration time.Duration
 
-	// Dial opens the two connections to a peer. It should have the kernel end one whose bytes are not acknowledged
+	// Dial opens the connections to a peer. It should have the kernel end one whose bytes are not acknowledged
 	// for DeadAfter, because missing replies do not reveal such a half-open link. Nil means plain TCP.
+	// bulk is false only for the first connection, on which a leader proposes. That one should be Metered.
 	Dial func(ctx context.Context, address string, bulk bool) (net.Conn, error)
 
 	Credentials credentials.TransportCredentials // nil: plain text
@@ -251,7 +252,8 @@ func (t *Transport) Send(g paxosgroup.GroupID, msgs []paxosgroup.Message) {
 		if s == nil {
 			continue
 		}
-		if (m.Kind == paxosgroup.MsgBeat || m.Kind == paxosgroup.MsgBeatAck) && s.overtake(GroupMessage{Group: g, Message: *m}) {
+		s.copyAhead(g, m)
+		if isBeat(m) && s.overtake(GroupMessage{Group: g, Message: *m}) {
 			continue
 		}
 		if m.Kind == paxosgroup.MsgLearn || m.Kind == paxosgroup.MsgPromise && len(m.Accepted) > 0 && weight(m) > bulkPromiseMin {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"quorate/paxosgroup/peer"
 	"quorate/test/cluster"
 	"quorate/test/packets"
 )
@@ -40,6 +41,44 @@ func TestLargeFileOnNarrowLinks(t *testing.T) {
 		if t.Logf("%s got %.2f times the file", region, times); times > 1.3 {
 			t.Errorf("that is more than 1.3")
 		}
+	}
+}
+
+// What the kernel and gRPC hold of the file takes longer to cross a link than a lease lasts.
+func TestFileOnVeryNarrowLinks(t *testing.T) {
+	s := start(t, "cubic", cluster.Options{})
+	s.judgeEqualLinks(packets.Link{Mbit: 0.256}, 1, 400)
+}
+
+// Each upload keeps its links busy for about 15 s.
+func TestVeryNarrowLinks(t *testing.T) {
+	onlyWithAll(t)
+	for _, congestion := range []string{"bbr", "lock cubic"} {
+		t.Run(congestion, func(t *testing.T) {
+			s := start(t, congestion, cluster.Options{})
+			for i, link := range []packets.Link{{Mbit: 1}, {Mbit: 0.5, Loss: 0.01}, {Mbit: 0.256, Loss: 0.005}, {Mbit: 0.256, Queue: 500 * time.Millisecond}} {
+				t.Logf("%+v", link)
+				rows := []int{1, 10}[i%2]
+				s.judgeEqualLinks(link, rows, int(link.Mbit*110*15)/rows)
+			}
+		})
+	}
+}
+
+// r3 fetches what it has missed over the links that carry the upload.
+func TestVeryNarrowLinksBesideAFollowerThatCatchesUp(t *testing.T) {
+	onlyWithAll(t)
+	for _, congestion := range []string{"bbr", "lock cubic"} {
+		t.Run(congestion, func(t *testing.T) {
+			s := start(t, congestion, cluster.Options{})
+			link := packets.Link{Mbit: 0.256}
+			s.SetDark("r3", true)
+			time.Sleep(2 * peer.DeadAfter) // so that no connection keeps the file for it
+			s.upload(s.client("r1"), 1, 300)
+			s.Shape(link)
+			s.SetDark("r3", false)
+			s.judgeEqualLinks(link, 1, 400)
+		})
 	}
 }
 
