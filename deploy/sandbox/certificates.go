@@ -73,6 +73,10 @@ func (d *Description) Transport(dir string) (grpccredentials.TransportCredential
 // plainClient keeps no connection: what it asks may be killed between two questions.
 var plainClient = &http.Client{Transport: &http.Transport{DisableKeepAlives: true, Proxy: nil}}
 
+// keptConnection lets a wait that asks twenty times a second do with one handshake, which costs more than the answer.
+// The next wait connects again, and so meets the certificate that the sidecar has by then.
+const keptConnection = 600 * time.Millisecond
+
 // pages is how the sidecars' pages are asked for.
 type pages struct {
 	scheme string
@@ -88,6 +92,6 @@ func (d *Description) pages(dir string) (pages, error) {
 		return pages{}, err
 	}
 	return pages{"https", &http.Client{Transport: &http.Transport{
-		DisableKeepAlives: true, Proxy: nil, TLSClientConfig: keeper.Client(credentials.AnyRegion),
+		IdleConnTimeout: keptConnection, Proxy: nil, TLSClientConfig: keeper.Client(credentials.AnyRegion),
 	}}}, nil
 }

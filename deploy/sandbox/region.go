@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"net/http"
@@ -386,7 +387,11 @@ func (r *region) health(ctx context.Context) (page health, err error) {
 		return page, err
 	}
 	defer res.Body.Close()
-	if err := json.NewDecoder(res.Body).Decode(&page); err != nil {
+	body, err := io.ReadAll(res.Body) // to its end, or the connection would not be kept
+	if err == nil {
+		err = json.Unmarshal(body, &page)
+	}
+	if err != nil {
 		return page, fmt.Errorf("the answer of %s, %s, is no status: %w", req.URL, res.Status, err)
 	}
 	if page.Region != r.Name {

@@ -85,9 +85,16 @@ func (s *Server) keep(ctx context.Context, kept string) {
 		return
 	}
 	defer os.RemoveAll(part)
-	if copyTree(ctx, s.DataDir(), filepath.Join(part, "data")) == nil {
-		_ = os.Rename(filepath.Join(part, "data"), kept)
+	data := filepath.Join(part, "data")
+	if copyTree(ctx, s.DataDir(), data) != nil {
+		return
 	}
+	// The WAL is two fifths of the bytes, and each copy begins a new one anyway.
+	segments, _ := filepath.Glob(filepath.Join(data, "pg_wal", "0*"))
+	for _, segment := range segments {
+		_ = os.Remove(segment)
+	}
+	_ = os.Rename(data, kept)
 }
 
 // templates is the directory that holds such copies.
