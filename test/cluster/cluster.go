@@ -74,10 +74,13 @@ type Options struct {
 }
 
 func (o Options) sidecarSettings() map[string]string {
-	if !o.SteadyLeader {
-		return o.Settings
+	settings := map[string]string{}
+	if o.SteadyLeader {
+		settings["consensus.lease_duration"] = "5s"
 	}
-	settings := map[string]string{"consensus.lease_duration": "5s"}
+	if !o.OnDisk { // Each sidecar fills two files of this size at its first start, and reads them at every other.
+		settings["log.segment_bytes"] = "8MiB"
+	}
 	maps.Copy(settings, o.Settings)
 	return settings
 }
