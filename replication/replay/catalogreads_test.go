@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
 )
 
@@ -50,12 +51,29 @@ func least(samples []catalogReads, name string) int64 {
 	return slices.MinFunc(samples, func(a, b catalogReads) int { return cmp.Compare(a[name], b[name]) })[name]
 }
 
+// holdOffAutovacuum keeps autovacuum from the tables of a database until the test ends. Each table that it processes has
+// sessions plan their queries again, and planning reads the catalogs.
+func holdOffAutovacuum(t *testing.T, p *pair, database string, withShared bool) {
+	postgrestest.Exec(t, postgrestest.Connect(t, p.server, database), "BEGIN READ WRITE", fmt.Sprintf(`DO $$BEGIN
+		EXECUTE (SELECT format('LOCK %%s IN SHARE UPDATE EXCLUSIVE MODE', string_agg(oid::regclass::text, ', ' ORDER BY oid))
+			FROM pg_class WHERE relkind = 'r' AND (%t OR NOT relisshared)); END$$`, withShared))
+}
+
+// passWrapOfOIDs uses up the last OIDs of a worn server. Once they have wrapped, the newest objects are looked for in two
+// ranges, which adds a fixed number of rows to each command.
+func passWrapOfOIDs(t *testing.T, p *pair) {
+	postgrestest.Exec(t, postgrestest.Connect(t, p.server, "postgres"), "BEGIN", "DO $$BEGIN WHILE lo_create(0) > 4294950000::oid LOOP END LOOP; END$$", "ROLLBACK")
+}
+
 // A schema change reads no more of the catalogs after many tables than after a few, although its session
 // has planned its queries while the catalogs were small.
 func TestSchemaChangesReadNoWholeCatalog(t *testing.T) {
 	const first, between, samples = 3, 60, 3
 	const tables = first + between + samples
 	p, s := installedAt(t, catalog.LevelUnfinished)
+	passWrapOfOIDs(t, p)
+	holdOffAutovacuum(t, p, p.sourceDB, true)
+	holdOffAutovacuum(t, p, p.destDB, false) // the first call has locked the catalogs that all databases share
 	var leader, follower [tables]catalogReads
 	for i := range tables {
 		leader[i], follower[i] = catalogReads{}, catalogReads{}
@@ -66,7 +84,7 @@ func TestSchemaChangesReadNoWholeCatalog(t *testing.T) {
 		replayed++
 		return follower[table].during(ctx, conn, func() error { return catalog.ReplayDDL(ctx, conn, content) })
 	}
-	p.do("BEGIN") // in which no statistics are gathered
+	p.do("BEGIN")
 	for table := range tables {
 		err := leader[table].during(t.Context(), p.source, func() error {
 			for _, sql := range commands {
