@@ -157,16 +157,11 @@ func TestPieces(t *testing.T) {
 		writer := c.Connect(leader)
 		must(t, writer, "CREATE TABLE shape (id int, v text)", "CREATE TABLE holder (s shape)", "BEGIN", "INSERT INTO holder VALUES ('(1,a)')")
 		locker := c.runAhead(t, leader, "LOCK shape", bulkRows("shape", 1, 5000))
-		committed := make(chan error, 1)
-		go func() {
-			_, err := writer.Exec(t.Context(), "COMMIT")
-			committed <- err
-		}()
+		// If this COMMIT waited for the walsender, the sidecar would end the locker's session after two seconds.
+		must(t, writer, "SET LOCAL synchronous_commit = local", "COMMIT")
 		c.awaitValue([]string{leader}, "a walsender that waits", "SELECT count(*)::int FROM pg_stat_activity WHERE backend_type = 'walsender' AND wait_event_type = 'Lock'", 1)
 		must(t, locker, bulkRows("shape", 5001, 100_000), "ROLLBACK")
-		if err := <-committed; err != nil {
-			t.Error(err)
-		}
+		small()
 		ended()
 	})
 	c.scenario(t, "the lock on a new type stops no other commit", func(t *testing.T, c *Cluster) {
