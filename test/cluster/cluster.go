@@ -99,6 +99,8 @@ type Cluster struct {
 
 	further string // the database to which DSN leads; empty: the first
 
+	rarely bool // Eventually pauses for rarePause between two looks; see Rarely
+
 	guard   *guard
 	subtest bool // subtest is true if t shares the cluster with other subtests.
 
@@ -380,12 +382,27 @@ func (c *Cluster) Leader(among ...string) string {
 // Eventually fails the test unless f succeeds within the time given, and at once if a sidecar panics.
 func (c *Cluster) Eventually(within time.Duration, what string, f func(context.Context) error) {
 	c.t.Helper()
-	eventually.NoError(c.t, within, what, func(ctx context.Context) error {
+	look := func(ctx context.Context) error {
 		c.t.Helper()
 		err := f(ctx)
 		c.stopAtPanic(what)
 		return err
-	})
+	}
+	if !c.rarely {
+		eventually.NoError(c.t, within, what, look)
+	} else if err := eventually.Poll(context.Background(), within, eventually.Pause{Min: rarePause, Max: rarePause}, look); err != nil {
+		c.t.Fatalf("%s: %v", what, err)
+	}
+}
+
+const rarePause = 700 * time.Millisecond
+
+// Rarely returns the cluster with waits that pause longer between two looks. It is for a state that lasts and takes seconds to
+// reach, such as the end of a seeding. Frequent looks that open a session or run paxosctl would slow it down.
+func (c *Cluster) Rarely() *Cluster {
+	rare := *c
+	rare.rarely = true
+	return &rare
 }
 
 // searchExtensions adds the schemas of extensions to a session's search_path. The planner inlines the functions of a

@@ -77,7 +77,7 @@ func TestSidecarsAreLockedOut(t *testing.T) {
 			lockout.cause(region)
 		}
 		for _, region := range c.Names {
-			c.awaitNote(region, health.ServerAtRisk, "will stop at its next connection", lockout.symptom)
+			c.Rarely().awaitNote(region, health.ServerAtRisk, "will stop at its next connection", lockout.symptom)
 		}
 		for _, region := range c.Names {
 			c.KillNow(region, sandbox.Sidecar)
