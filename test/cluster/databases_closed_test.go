@@ -100,14 +100,24 @@ func openedAfterSessionsEnded(t *testing.T, c *Cluster) {
 	if now := c.replica(leader).BallotCounter; now != ballot {
 		t.Errorf("%s has ballot %d instead of %d", leader, now, ballot)
 	}
-	postgrestest.Exec(t, keeperIn(t, c, leader, "postgres"), "DROP DATABASE staging")
+}
+
+// keeperOfStaging returns a session of the owner of database staging. An earlier scenario may have left that database,
+// which saves installing a new one in each region.
+func keeperOfStaging(t *testing.T, c *Cluster, leader string) *pgx.Conn {
+	t.Helper()
+	owner := keeperIn(t, c, leader, "postgres")
+	if !query[bool](c, leader, "SELECT EXISTS (SELECT FROM pg_database WHERE datname = 'staging')") {
+		postgrestest.Exec(t, owner, "CREATE DATABASE staging")
+	}
+	return owner
 }
 
 // A login to a closed database alters it too. The test makes one as the sidecar does, which lasts until the client's command waits.
 func alteredBesideALogin(t *testing.T, c *Cluster) {
 	leader := c.Leader()
-	owner := keeperIn(t, c, leader, "postgres")
-	postgrestest.Exec(t, owner, "CREATE DATABASE staging", "ALTER DATABASE staging ALLOW_CONNECTIONS false")
+	owner := keeperOfStaging(t, c, leader)
+	postgrestest.Exec(t, owner, "ALTER DATABASE staging ALLOW_CONNECTIONS false")
 	cfg, err := pgconn.ParseConfig(c.DSN(leader))
 	if err != nil {
 		t.Fatal(err)
@@ -127,14 +137,12 @@ func alteredBesideALogin(t *testing.T, c *Cluster) {
 		}
 	}
 	c.awaitIn("staging", "SELECT current_setting('work_mem')", "5MB", c.Names...)
-	postgrestest.Exec(t, owner, "DROP DATABASE staging")
 }
 
 // The leader ends the session of such a transaction, because its locks are in the way.
 func closingTransactionStaysWhole(t *testing.T, c *Cluster) {
 	leader := c.Leader()
-	postgrestest.Exec(t, keeperIn(t, c, leader, "postgres"), "CREATE DATABASE staging")
-	_, _ = keeperIn(t, c, leader, "postgres").Exec(t.Context(), "ALTER DATABASE staging ALLOW_CONNECTIONS false; ALTER DATABASE staging RENAME TO aside")
+	_, _ = keeperOfStaging(t, c, leader).Exec(t.Context(), "ALTER DATABASE staging ALLOW_CONNECTIONS false; ALTER DATABASE staging RENAME TO aside")
 	c.awaitIn("postgres", "SELECT string_agg(datname || ' ' || datallowconn, ', ') FROM pg_database WHERE datname IN ('staging', 'aside')", "aside false", c.Names...)
 	postgrestest.Exec(t, keeperIn(t, c, leader, "postgres"), "DROP DATABASE aside")
 }
@@ -177,7 +185,7 @@ func closedDatabaseStaysWhole(t *testing.T, c *Cluster) {
 	c.AllowCopy(leader)
 	admitted := watchDoor(t, c, leader, "retired")
 	c.Command("replay", "seed", "--region", leader)
-	c.Eventually(3*time.Minute, "the new copy", func(ctx context.Context) error {
+	c.Rarely().Eventually(3*time.Minute, "the new copy", func(ctx context.Context) error {
 		now, err := incarnation(ctx)
 		if now == before {
 			return errors.New("the region has its former databases")
@@ -194,9 +202,12 @@ func closedDatabaseStaysWhole(t *testing.T, c *Cluster) {
 	c.HandOver(leader) // the region that has got it in an image
 	requireClosed()
 	postgrestest.Exec(t, keeperIn(t, c, leader, "postgres"), "ALTER DATABASE retired ALLOW_CONNECTIONS true")
-	postgrestest.Exec(t, keeperIn(t, c, leader, "retired"), "INSERT INTO t DEFAULT VALUES")
+	inside = keeperIn(t, c, leader, "retired")
+	postgrestest.Exec(t, inside, "INSERT INTO t DEFAULT VALUES")
+	inside.Close(t.Context())
 	c.awaitIn("retired", "SELECT count(DISTINCT n) FROM t", "3", c.Names...)
 	c.awaitIn("postgres", door, "t 40", c.Names...)
+	postgrestest.Exec(t, keeperIn(t, c, leader, "postgres"), "DROP DATABASE retired")
 }
 
 // watchDoor looks whether a region's server would admit ordinary roles to a database, until its result is called.
