@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -592,10 +593,12 @@ func lsnReuseAfterWipe(t *testing.T, c *Cluster) {
 	want := 0
 	insert := func(n int) {
 		t.Helper()
+		var statements []string
 		for range n {
-			c.Exec(region, fmt.Sprintf("INSERT INTO reused VALUES (%d, 'x')", want))
+			statements = append(statements, fmt.Sprintf("INSERT INTO reused VALUES (%d, 'x')", want))
 			want++
 		}
+		c.Exec(region, statements...)
 	}
 	check := func(when string) {
 		t.Helper()
@@ -606,9 +609,8 @@ func lsnReuseAfterWipe(t *testing.T, c *Cluster) {
 			}
 		}
 	}
-	for range 5 { // 16 MiB each: far above all that seeding will write
-		c.Exec(region, "INSERT INTO filler DEFAULT VALUES", "SELECT pg_switch_wal()")
-	}
+	// Each switch skips 16 MiB, and five are far above all that seeding will write.
+	c.Exec(region, slices.Repeat([]string{"INSERT INTO filler DEFAULT VALUES", "SELECT pg_switch_wal()"}, 5)...)
 	old := query[int64](c, region, "SELECT (pg_current_wal_lsn() - '0/0')::bigint")
 	insert(40)
 	c.AwaitEqual()

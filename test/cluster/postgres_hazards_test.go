@@ -97,6 +97,7 @@ func pgDumpVsAlterThenPromote(t *testing.T, c *Cluster) {
 	}
 	c.StartAgain(leader)
 	c.AwaitEqual()
+	c.Exec(c.Leader(), "DROP TABLE dumped") // Each later comparison and copy would read its 24 MB.
 }
 
 // A server, and then the whole machine with its sidecar and log, is restored to an
@@ -151,7 +152,7 @@ func vmRollback(t *testing.T, c *Cluster) {
 		insert()
 	}
 	check("it leads again")
-	c.awaitVotes()
+	c.Rarely().awaitVotes()
 }
 
 // The server drops WAL that the sidecar has not read, because a setting limits how much
