@@ -33,12 +33,10 @@ func (r *Replica) onPrepare(m Message) {
 		return
 	}
 	r.raisePromise(m.Ballot)
-	r.hush(m.From, r.now, r.patience())
 	if r.leader != m.Ballot {
 		r.leader = Ballot{}
 	}
-	r.resetElection(r.now)
-	r.electionAt = r.electionAt.Add(r.patience() - r.electionTimeout())
+	r.awaitCandidate(m.From)
 	out := Message{Kind: MsgPromise, To: m.From, Ballot: m.Ballot, Chosen: r.chosen, Applied: r.applied, SentAt: m.SentAt}
 	for _, s := range r.log.slots() {
 		st := r.log.at(s)

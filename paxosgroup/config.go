@@ -43,6 +43,10 @@ type Config struct {
 	// AtRisk reports whether the replica's database may hold commits that another leader, in
 	// this group or any other, is free to make void. Nil means never. See Replica.abstains.
 	AtRisk func(now Instant) bool
+
+	// Receiving reports whether bytes of a large Promise or Learn message have just arrived from a replica, for this group
+	// or another. It only moves deadlines: see prolong.go. Nil means never.
+	Receiving func(from ReplicaID) bool
 }
 
 func (c *Config) fillDefaults() {

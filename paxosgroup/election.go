@@ -10,6 +10,7 @@ type candidacy struct {
 	began     Instant // at its pre-vote, if there was one
 	startedAt Instant
 	until     Instant
+	looksAt   Instant     // when to look whether it should be prolonged; 0: never
 	failures  int         // attempts since a leader was last heard from
 	granted   []ReplicaID // pre-votes
 	refused   []ReplicaID // pre-votes or promises
@@ -162,12 +163,16 @@ func (r *Replica) beginCandidacy(s stage) {
 func (r *Replica) startPreVote() {
 	r.beginCandidacy(asking)
 	r.candidacy.granted = append(r.candidacy.granted, r.cfg.ID)
+	r.sendPreVotes()
+	r.checkPreVote()
+}
+
+func (r *Replica) sendPreVotes() {
 	for _, p := range r.peers {
 		if r.voters&(1<<p.index) != 0 {
 			r.send(Message{Kind: MsgPreVote, To: p.id, Ballot: r.ballot, Chosen: r.chosen, Applied: r.applied, SentAt: r.now})
 		}
 	}
-	r.checkPreVote()
 }
 
 func (r *Replica) checkPreVote() {
@@ -213,6 +218,7 @@ func (r *Replica) failCandidacy() {
 }
 
 func (r *Replica) tickCandidate() {
+	r.prolongCandidacy()
 	if r.now >= r.candidacy.until || !r.canCampaign() || r.abstains() {
 		r.failCandidacy()
 	}
@@ -238,6 +244,9 @@ func (r *Replica) tickProbe() {
 
 func (r *Replica) onPreVote(m Message) {
 	r.learnOf(m.Chosen, m.From)
+	if r.isProlonging(m) {
+		r.awaitCandidate(m.From)
+	}
 	out := Message{Kind: MsgPreVoteReply, To: m.From, Chosen: r.chosen, Applied: r.applied, SentAt: m.SentAt}
 	if out.Granted = !r.refusesPreVote(m); out.Granted {
 		out.Ballot = m.Ballot
@@ -270,6 +279,13 @@ func (r *Replica) stranger(m Message) bool {
 	return !member && m.Chosen <= r.chosen
 }
 
+// awaitCandidate leaves a candidate the time to finish phase 1.
+func (r *Replica) awaitCandidate(id ReplicaID) {
+	r.hush(id, r.now, r.patience())
+	r.resetElection(r.now)
+	r.electionAt = r.electionAt.Add(r.patience() - r.electionTimeout())
+}
+
 // hush refuses pre-votes of all replicas except id for a while.
 func (r *Replica) hush(id ReplicaID, from Instant, d time.Duration) {
 	r.quietFor, r.quietUntil = id, max(r.now, from.Add(d))
@@ -296,6 +312,9 @@ func (r *Replica) startPrepare(released Ballot) {
 	invariant(!released.IsZero() || r.leaseHonouredUntil() <= r.now, "ballot %v prepared within a lease granted to %v", r.nextBallot(), r.grantedTo)
 	r.beginCandidacy(preparing)
 	r.candidacy.released = released
+	if r.cfg.Receiving != nil {
+		r.candidacy.looksAt = r.now.Add(r.lookInterval())
+	}
 	r.lead = leadership{recovered: make(map[Slot]AcceptedEntry)}
 	b := r.ballot
 	r.raisePromise(b)

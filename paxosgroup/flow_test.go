@@ -73,6 +73,9 @@ func bytesOf(m Message) int {
 	for _, e := range m.Entries {
 		n += flowEntryBytes + len(e.Entry.Payload)
 	}
+	for _, a := range m.Accepted {
+		n += flowEntryBytes + len(a.Entry.Payload)
+	}
 	return n
 }
 
@@ -86,7 +89,7 @@ func (w *slowLink) settle(r *Replica) {
 			r.store.(*slowStore).entries = append(r.store.(*slowStore).entries, SlotEntry{d.Slot, d.Entry})
 		}
 		for _, m := range append(rd.Send, rd.AfterSync...) {
-			id := linkID{m.From, m.To, m.Kind == MsgLearn}
+			id := linkID{m.From, m.To, m.Kind == MsgLearn || m.Kind == MsgPromise && bytesOf(m) > flowLargeBytes}
 			if w.links[id] == nil {
 				w.links[id] = &link{}
 			}

@@ -135,7 +135,7 @@ func (r *Replica) tickFetch() {
 		return
 	}
 	if f.until != 0 {
-		if r.now < f.until {
+		if r.now < f.until || r.prolongFetch() {
 			return
 		}
 		if f.asked != 0 {

@@ -82,6 +82,9 @@ func (r *Replica) NextDeadline() Instant {
 	switch r.stage {
 	case asking, preparing:
 		next = r.candidacy.until
+		if r.candidacy.looksAt != 0 {
+			next = min(next, r.candidacy.looksAt)
+		}
 	case proposing:
 		next = r.leaderDeadline()
 		if r.lead.noticeAt != 0 {

@@ -53,7 +53,7 @@ func (c *consensus) groupConfig(group paxosgroup.GroupID, first paxosgroup.Membe
 		Core: paxosgroup.Config{
 			Group: group, ID: r.id.ReplicaID, Region: cfg.Region,
 			WindowSlotsMax: cfg.Current().Consensus.WindowSlotsMax, WindowBytesMax: int(cfg.Current().Consensus.WindowBytesMax),
-			EarlierLease: r.earlierLease, AppliesFirst: true,
+			EarlierLease: r.earlierLease, AppliesFirst: true, Receiving: c.transport.Receiving,
 			PreferredRegion: preferred, HandBack: handBack, Begins: group == mainGroup && r.id.Origin == cfg.Region && !r.id.Founded, Seed: uint64(pgserver.NewIncarnation()),
 		}.With(r.timings),
 		Bootstrap: first, // ignored once the log holds a base

@@ -23,6 +23,7 @@ type server struct {
 
 // receiver is one incoming stream.
 type receiver struct {
+	addr  ReceivingAddr // nil: the connection cannot tell
 	once  sync.Once
 	ended chan struct{}
 	err   error // why; set before ended is closed
@@ -39,7 +40,7 @@ func (r *receiver) end(err error) {
 // ends a receive: returning from it does.
 func (s *server) Messages(stream paxospb.Peer_MessagesServer) error {
 	t := s.transport
-	r := &receiver{ended: make(chan struct{})}
+	r := &receiver{addr: receivingOn(stream.Context()), ended: make(chan struct{})}
 	t.mu.Lock()
 	if t.closed {
 		t.mu.Unlock()

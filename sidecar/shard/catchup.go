@@ -45,24 +45,28 @@ type catchUp struct {
 	conflict bool // the database refuses an entry
 	stopped  bool // replay has stopped
 	waits    bool // for the log of another shard, or for what the server still has to send
+	inherits bool // the former leader's last entries are proposed again, and not all are chosen
+	sends    bool // entries are crossing a link, and more wait for it
 }
 
 // contest decides whether a region that was elected goes on, or another one should lead.
 type contest struct {
 	begun     time.Time
 	busy      time.Time            // when replay was last seen to have work
+	chosen    paxosgroup.Slot      // as of the last look
 	through   map[string]time.Time // since when other regions have had everything applied
 	preferred string
 }
 
-// lost returns why the region gives up, or nil. Time that replay needs does not count. others
+// lost returns why the region gives up, or nil. Time that replay or the links need does not count. others
 // asks the other regions.
 func (c *contest) lost(now time.Time, at catchUp, others func() []admin.RegionStatus) *givesUp {
-	behind := at.applied < at.chosen
+	behind, travels := at.applied < at.chosen, at.inherits && (at.sends || at.chosen > c.chosen)
+	c.chosen = at.chosen
 	switch {
 	case at.conflict:
 		return &givesUp{why: "its database refuses an entry of the log"}
-	case (behind || at.waits) && !at.stopped:
+	case (behind || at.waits || travels) && !at.stopped:
 		c.busy = now
 	case now.Sub(c.busy) >= promoteWithin:
 		return &givesUp{why: notOpened}
@@ -96,10 +100,15 @@ func (c *contest) lost(now time.Time, at catchUp, others func() []admin.RegionSt
 // catchUp returns how far this region is.
 func (se *Session) catchUp() catchUp {
 	chosen, _ := se.group.Chosen()
+	st := se.group.Status()
+	sends := slices.ContainsFunc(st.Peers, func(p paxosgroup.PeerStatus) bool {
+		return se.shard.Peers().Clients().Link(st.Membership.RegionOf(p.ID)).EntriesWait
+	})
 	se.mu.Lock()
 	defer se.mu.Unlock()
 	return catchUp{
 		applied: se.role.applied, chosen: chosen, conflict: se.role.conflict != "", stopped: se.shard.stops.halt.Stop != nil,
+		inherits: !st.Opened && st.LastSlot > st.Chosen, sends: sends,
 		waits: !se.role.readsBack.IsZero() || !se.shard.IsMain() && se.set.main.role.applied < se.shard.placed.Decided,
 	}
 }

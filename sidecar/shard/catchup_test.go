@@ -34,6 +34,9 @@ func TestLeaderKeepsLeadingWhileItCatchesUp(t *testing.T) {
 		"its replay has stopped":          {stopped, []admin.RegionStatus{region("r3", 69)}, promoteWithin, ""},
 		"its database refuses an entry":   {conflict, []admin.RegionStatus{region("r3", 69)}, catchUpLook, ""},
 		"it waits for another shard":      {waits, []admin.RegionStatus{region("r3", 70)}, 0, ""},
+		"inherited entries cross a link":  {catchUp{applied: 70, chosen: 70, inherits: true, sends: true}, nil, 0, ""},
+		"they have stopped arriving":      {catchUp{applied: 70, chosen: 70, inherits: true}, nil, promoteWithin, ""},
+		"only other entries cross it":     {catchUp{applied: 70, chosen: 70, sends: true}, nil, promoteWithin, ""},
 		"nothing is left, and it is slow": {done, []admin.RegionStatus{region("r3", 70)}, promoteWithin, ""},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -4,13 +4,16 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
 
+	"quorate/deploy/sandbox"
 	"quorate/paxosgroup/peer"
 	"quorate/test/cluster"
+	"quorate/test/eventually"
 	"quorate/test/packets"
 )
 
@@ -48,6 +51,40 @@ func TestLargeFileOnNarrowLinks(t *testing.T) {
 func TestFileOnVeryNarrowLinks(t *testing.T) {
 	s := start(t, "cubic", cluster.Options{})
 	s.judgeEqualLinks(packets.Link{Mbit: 0.256}, 1, 400)
+}
+
+// The survivors hold entries that take a link far longer than an election may. These cross it in a promise, and again
+// when the next leader proposes them.
+func TestLeaderDiesDuringAnUpload(t *testing.T) {
+	failOverDuringUpload(t, "cubic", packets.Link{Mbit: 1})
+}
+
+func TestLeaderDiesOnNarrowerLinks(t *testing.T) {
+	onlyWithAll(t)
+	t.Run("bbr", func(t *testing.T) { failOverDuringUpload(t, "bbr", packets.Link{Mbit: 0.5, Loss: 0.005}) })
+	t.Run("lock cubic", func(t *testing.T) { failOverDuringUpload(t, "lock cubic", packets.Link{Mbit: 0.5}) })
+}
+
+func failOverDuringUpload(t *testing.T, congestion string, link packets.Link) {
+	s := start(t, congestion, cluster.Options{})
+	conn, uploaded, before := s.client("r1"), make(chan error, 1), s.Network.Carried("r1", "r2")
+	s.Shape(link)
+	go func() { uploaded <- upload(t.Context(), conn, 10, 200) }()
+	eventually.True(t, 2*time.Minute, "most of the upload", func() bool { return s.Network.Carried("r1", "r2") > before+1_300_000 })
+	s.SetDark("r1", true)
+	s.KillNow("r1", sandbox.Both)
+	began, between := time.Now(), func() int64 { return s.Network.Carried("r2", "r3") + s.Network.Carried("r3", "r2") }
+	before = between()
+	s.Eventually(3*time.Minute, "a region that takes writes", func(context.Context) error {
+		if !s.Region("r2").Writable && !s.Region("r3").Writable {
+			return fmt.Errorf("%d kB have crossed the link between the survivors", (between()-before)/1000)
+		}
+		return nil
+	})
+	s.Exec(s.Leader("r2", "r3"), "INSERT INTO small DEFAULT VALUES")
+	t.Logf("writes go on after %v, at ballot %s; %d kB have crossed the link; the upload: %v", time.Since(began).Round(time.Second), s.ballot(), (between()-before)/1000, <-uploaded)
+	s.Shape(packets.Link{})
+	s.AwaitEqual("r2", "r3")
 }
 
 // Each upload keeps its links busy for about 15 s.

@@ -39,9 +39,12 @@ type listener struct{ net.Listener }
 // Accept implements net.Listener.
 func (l listener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		tune(tcp, 0) // the server's pings find a silent caller
-		return &pacedConn{TCPConn: tcp}, nil
+		conn = &pacedConn{TCPConn: tcp}
 	}
-	return conn, err
+	return &acceptedConn{Conn: conn, opened: time.Now()}, nil
 }

@@ -97,7 +97,7 @@ func withoutLeader(v admin.ClusterStatus) admin.Condition {
 		if elected := where(v, catchesUp); len(elected) > 0 {
 			return failure(ConditionElecting, health.FollowStatus, "%s was elected, and writes wait until its database has applied the log", elected[0].Name)
 		}
-		return failure(ConditionElecting, health.FollowStatus, "no region leads, so that writes wait: a majority answers, and an election takes about two seconds")
+		return failure(ConditionElecting, health.FollowStatus, "no region leads, so that writes wait: a majority answers, and an election takes about two seconds, or longer if an upload has to cross a narrow link again")
 	}
 	for _, r := range where(v, func(r admin.RegionStatus) bool { return r.Reachable }) {
 		switch r.Standing {
