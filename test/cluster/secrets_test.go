@@ -53,9 +53,11 @@ type watch struct {
 func (c *Cluster) plant() (search func(t *testing.T)) {
 	c.t.Helper()
 	leader := c.Leader()
+	var statements []string
 	for statement := range strings.SplitSeq(planted, ";\n\tCREATE ") {
-		c.Exec(leader, "CREATE "+strings.TrimPrefix(strings.TrimSpace(statement), "CREATE "))
+		statements = append(statements, "CREATE "+strings.TrimPrefix(strings.TrimSpace(statement), "CREATE "))
 	}
+	c.Exec(leader, statements...)
 	c.Exec(leader, "ALTER DATABASE app SET search_path = public, pg_catalog", "CREATE ROLE keeper LOGIN PASSWORD '"+secretPassword+"'",
 		"CREATE TABLE vault (code text PRIMARY KEY, note text)", fmt.Sprintf("INSERT INTO vault VALUES ('%s', '%s')", secretKey, secretValue))
 	c.AwaitEqual()
@@ -64,7 +66,7 @@ func (c *Cluster) plant() (search func(t *testing.T)) {
 	w.done.Go(func() {
 		for ctx.Err() == nil {
 			w.look(c.Dir)
-			sleep(ctx, 20*time.Millisecond)
+			sleep(ctx, 40*time.Millisecond)
 		}
 	})
 	c.t.Cleanup(cancel)
@@ -81,12 +83,13 @@ func (c *Cluster) plant() (search func(t *testing.T)) {
 
 // look reads the arguments of all processes that work in a directory.
 func (w *watch) look(dir string) {
-	places, _ := filepath.Glob("/proc/[0-9]*/cwd") // fails for no such pattern
-	for _, place := range places {
-		if at, err := os.Readlink(place); err != nil || !strings.HasPrefix(at, dir) {
+	// A pattern such as /proc/*/cwd would list the directory of each process of the machine, which takes seven times as long.
+	processes, _ := filepath.Glob("/proc/[0-9]*") // fails for no such pattern
+	for _, process := range processes {
+		if at, err := os.Readlink(process + "/cwd"); err != nil || !strings.HasPrefix(at, dir) {
 			continue
 		}
-		arguments, err := os.ReadFile(filepath.Join(filepath.Dir(place), "cmdline"))
+		arguments, err := os.ReadFile(process + "/cmdline")
 		if err == nil && told(string(arguments)) != "" {
 			w.found[string(arguments)] = true
 		}
