@@ -151,7 +151,7 @@ func prepare(t *testing.T, inUse ...string) (dir string, s *sandbox.Supervisor) 
 func prepareWith(t *testing.T, use func(context.Context, *postgres.Server), inUse ...string) (dir string, s *sandbox.Supervisor) {
 	t.Helper()
 	postgrestest.SkipIfShort(t)
-	dir, err := os.MkdirTemp("/tmp", "quorate-cluster-")
+	dir, err := os.MkdirTemp(postgrestest.InMemory(), "quorate-cluster-")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -161,7 +161,7 @@ func prepareWith(t *testing.T, use func(context.Context, *postgres.Server), inUs
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	regions, wan := 3, "none"
-	s, err = sandbox.New(ctx, sandbox.Options{Dir: dir, Regions: &regions, WAN: &wan, QuorateBin: Daemon(t)})
+	s, err = sandbox.New(ctx, sandbox.Options{Dir: dir, Regions: &regions, WAN: &wan, QuorateBin: Daemon(t), Settings: Options{}.sidecarSettings()})
 	if err != nil {
 		t.Fatal(err)
 	}
