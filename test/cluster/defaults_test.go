@@ -13,7 +13,6 @@ import (
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/sqltext"
-	"quorate/test/eventually"
 )
 
 // TestOtherDefaults gives every setting that a client can make, and the role, another default: in the servers, in both databases
@@ -91,9 +90,11 @@ func TestOtherDefaults(t *testing.T) {
 	before := c.replica(seeded).Incarnation
 	c.AllowCopy(seeded)
 	c.ctl("replay", "seed", "--region", seeded)
-	eventually.True(t, 3*time.Minute, "a new incarnation", func() bool {
-		now := c.replica(seeded).Incarnation
-		return now != before && now != 0
+	c.Rarely().Eventually(3*time.Minute, "a new incarnation", func(context.Context) error {
+		if now := c.replica(seeded).Incarnation; now == before || now == 0 {
+			return fmt.Errorf("it is %x", now)
+		}
+		return nil
 	})
 	c.AwaitEqual()
 	c.HandOver(seeded)
