@@ -55,12 +55,14 @@ func TestShardIndexes(t *testing.T) {
 			}
 			done <- errors.Join(errs...)
 		}()
+		var statements []string
 		for n := range 20 {
-			c.Exec(eu, fmt.Sprintf("CREATE INDEX made_%d ON eu.orders (id, lower(item))", n), fmt.Sprintf("INSERT INTO eu.orders VALUES (%d, 'late')", 10_000+n))
+			statements = append(statements, fmt.Sprintf("CREATE INDEX made_%d ON eu.orders (id, lower(item))", n), fmt.Sprintf("INSERT INTO eu.orders VALUES (%d, 'late')", 10_000+n))
 			if n%2 == 0 {
-				c.Exec(eu, fmt.Sprintf("DROP INDEX eu.made_%d", n))
+				statements = append(statements, fmt.Sprintf("DROP INDEX eu.made_%d", n))
 			}
 		}
+		c.Exec(eu, statements...)
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
