@@ -504,10 +504,13 @@ func (r *run) databases(ctx context.Context) []sandbox.RegionStatus {
 }
 
 // well checks that all regions are healthy, and follow or lead.
-func (r *run) well(ctx context.Context) error {
+func (r *run) well(ctx context.Context) error { return r.wellAt(ctx, 0) }
+
+// wellAt also checks that they have applied a slot.
+func (r *run) wellAt(ctx context.Context, slot uint64) error {
 	for _, s := range r.databases(ctx) {
-		if !s.Healthy || s.State != "following" && s.State != "leading" {
-			return fmt.Errorf("%s is %s: %s", s.Region, s.State, s.Health)
+		if s.Applied < slot || !s.Healthy || s.State != "following" && s.State != "leading" {
+			return fmt.Errorf("%s is %s at slot %d: %s", s.Region, s.State, s.Applied, s.Health)
 		}
 	}
 	return nil

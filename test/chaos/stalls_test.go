@@ -181,13 +181,20 @@ func (s *stalls) stop(ctx context.Context, region, process string) (resume func(
 	}, syscall.Kill(pid, syscall.SIGSTOP)
 }
 
-// arrange waits until all regions are well, and the victim leads or does not.
+// arrange waits until all regions are well, and the victim leads or does not. A former leader seems well until it
+// learns from its successor's term that it needs a repair, so all must have applied a slot of the present term.
 func (s *stalls) arrange(ctx context.Context, leads bool) error {
+	var known string // the leader that has chosen slot
+	var slot uint64
 	return s.eventually(ctx, *within, func(ctx context.Context) error {
-		if err := s.well(ctx); err != nil {
+		if err := s.wellAt(ctx, slot); err != nil {
 			return err
 		}
 		lead, to := s.Leader(), victim
+		if lead != known {
+			known, slot = lead, s.Region(lead).Chosen
+			return fmt.Errorf("all regions have to apply slot %d", slot)
+		}
 		if (lead == victim) == leads {
 			return nil
 		}
