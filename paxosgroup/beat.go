@@ -381,10 +381,12 @@ func (r *Replica) unregister() {
 	r.registered = registration{}
 }
 
-// share adds the request for registration to a heartbeat.
+// share adds the request for registration to a heartbeat. A leadership asks once it has opened its term, or at once if
+// it has inherited entries to send. On a narrow link its later heartbeats wait behind these, and only beats pass them.
 func (r *Replica) share(p *peer, m *Message) {
 	b := r.beats
-	if b == nil || !r.lead.opened || r.lead.transfer != nil {
+	inherits := r.lead.recoveredMax > r.chosen
+	if b == nil || !r.lead.opened && !inherits || r.lead.transfer != nil {
 		return
 	}
 	k := b.link(p.id)

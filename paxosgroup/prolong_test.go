@@ -91,9 +91,9 @@ func (w *narrowGroup) leaderDiesWith(bytes int, rate float64) {
 }
 
 // survivor returns one that has reached a stage, or nil.
-func (w *narrowGroup) survivor(s stage, but ReplicaID) *Replica {
+func (w *narrowGroup) survivor(s stage) *Replica {
 	for _, r := range w.rs[1:] {
-		if r.stage == s && r.cfg.ID != but {
+		if r.stage == s {
 			return r
 		}
 	}
@@ -106,7 +106,7 @@ func TestElectionTakesAsLongAsItsPromises(t *testing.T) {
 		n, bytes, takes := ReplicaID(3+2*random.IntN(2)), 200_000+random.IntN(800_000), time.Duration(3+random.IntN(20))*time.Second
 		w := newNarrowGroup(t, n, 10*seed, true)
 		w.leaderDiesWith(bytes, float64(bytes)/takes.Seconds())
-		if !w.until(takes+5*time.Second, func() bool { return w.survivor(proposing, 0) != nil }) {
+		if !w.until(takes+5*time.Second, func() bool { return w.survivor(proposing) != nil }) {
 			t.Errorf("seed %d: %d replicas whose promises take %v have no leader, at ballot %v", seed, n, takes, w.rs[1].highest)
 		}
 	}
@@ -116,7 +116,7 @@ func TestElectionTakesAsLongAsItsPromises(t *testing.T) {
 func TestLargePromisesOutlastTheUsualTimeouts(t *testing.T) {
 	w := newNarrowGroup(t, 3, 0, false)
 	w.leaderDiesWith(1_000_000, 125_000)
-	if w.until(30*time.Second, func() bool { return w.survivor(proposing, 0) != nil }) {
+	if w.until(30*time.Second, func() bool { return w.survivor(proposing) != nil }) {
 		t.Error("a candidate has won although it was not told of the transfer")
 	}
 }
@@ -130,7 +130,7 @@ func TestProlongedCandidacyDoesNotDelayTheNext(t *testing.T) {
 			w := newNarrowGroup(t, 5, 0, true)
 			w.leaderDiesWith(1_000_000, 50_000)
 			w.until(10*time.Second, func() bool { return false })
-			candidate := w.survivor(preparing, 0)
+			candidate := w.survivor(preparing)
 			if candidate == nil || w.now.Sub(candidate.candidacy.startedAt) < 5*time.Second {
 				t.Fatal("no candidate has waited for the promises")
 			}
@@ -140,6 +140,24 @@ func TestProlongedCandidacyDoesNotDelayTheNext(t *testing.T) {
 				t.Error("no other election has begun")
 			}
 		})
+	}
+}
+
+func TestInheritingLeaderAsksForBeatsAtOnce(t *testing.T) {
+	w := newNarrowGroup(t, 3, 0, true)
+	w.leaderDiesWith(1_000_000, 125_000)
+	for _, r := range w.rs[1:] {
+		r.cfg.AppliesFirst = true
+		r.Share(NewBeats(r.cfg.ID, uint64(r.cfg.ID), r.cfg.HeartbeatInterval))
+	}
+	if !w.until(time.Minute, func() bool { return w.survivor(proposing) != nil }) {
+		t.Fatal("nobody has won")
+	}
+	leader := w.survivor(proposing)
+	follower := w.survivor(idle)
+	w.until(time.Second, func() bool { return false })
+	if leader.lead.opened || leader.peer(follower.cfg.ID).covering.life == 0 {
+		t.Errorf("while its entries are on their way, beats do not renew the new leader's lease; opened: %t", leader.lead.opened)
 	}
 }
 

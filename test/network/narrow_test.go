@@ -56,20 +56,21 @@ func TestFileOnVeryNarrowLinks(t *testing.T) {
 // The survivors hold entries that take a link far longer than an election may. These cross it in a promise, and again
 // when the next leader proposes them.
 func TestLeaderDiesDuringAnUpload(t *testing.T) {
-	failOverDuringUpload(t, "cubic", packets.Link{Mbit: 1})
+	failOverDuringUpload(t, "cubic", packets.Link{Mbit: 1}, 10)
 }
 
 func TestLeaderDiesOnNarrowerLinks(t *testing.T) {
 	onlyWithAll(t)
-	t.Run("bbr", func(t *testing.T) { failOverDuringUpload(t, "bbr", packets.Link{Mbit: 0.5, Loss: 0.005}) })
-	t.Run("lock cubic", func(t *testing.T) { failOverDuringUpload(t, "lock cubic", packets.Link{Mbit: 0.5}) })
+	t.Run("bbr", func(t *testing.T) { failOverDuringUpload(t, "bbr", packets.Link{Mbit: 0.5, Loss: 0.005}, 10) })
+	// One entry of the large file takes longer than a new leader can do without a lease.
+	t.Run("one file", func(t *testing.T) { failOverDuringUpload(t, "lock cubic", packets.Link{Mbit: 0.5}, 1) })
 }
 
-func failOverDuringUpload(t *testing.T, congestion string, link packets.Link) {
+func failOverDuringUpload(t *testing.T, congestion string, link packets.Link, rows int) {
 	s := start(t, congestion, cluster.Options{})
 	conn, uploaded, before := s.client("r1"), make(chan error, 1), s.Network.Carried("r1", "r2")
 	s.Shape(link)
-	go func() { uploaded <- upload(t.Context(), conn, 10, 200) }()
+	go func() { uploaded <- upload(t.Context(), conn, rows, 2000/rows) }()
 	eventually.True(t, 2*time.Minute, "most of the upload", func() bool { return s.Network.Carried("r1", "r2") > before+1_300_000 })
 	s.SetDark("r1", true)
 	s.KillNow("r1", sandbox.Both)
