@@ -55,7 +55,7 @@ func Plan(suites []Suite, packages map[string]Package, durations Durations, chan
 	var jobs []Job
 	for _, s := range suites {
 		if s.Command != nil {
-			job := Job{Suite: s, Cluster: s.Cluster, change: elsewhere}
+			job := Job{Suite: s, Cluster: s.Cluster, change: inItsPackage} // It may test any package.
 			job.Expected = cmp.Or(durations[job.String()], unknown)
 			jobs = append(jobs, job)
 			continue
