@@ -154,8 +154,9 @@ step-generated:
 	@$(QUEUE) $(GENERATED_SUITES)
 step-gate:
 	@$(QUEUE) $(GATE_SUITES)
+# The limits are counts of the installed server. Valgrind also cannot count a server that test/versions/fetch.sh has wrapped in a script.
 step-cost:
-	@go run ./test/cost
+	@$(if $(QUORATE_POSTGRES_BIN),QUORATE_POSTGRES_BIN= PATH='$(subst $(QUORATE_POSTGRES_BIN):,,$(PATH))') go run ./test/cost
 step-raft:
 	@$(STEP) go -C $(CONSENSUS) test -json -count=1 -timeout 10m ./...
 step-short-tools:

@@ -106,11 +106,12 @@ func cut(s Suite, name string, p Package, durations Durations, changedFiles []st
 }
 
 // changeNear counts a file in a folder below a package as the package's, because packages embed and read such files.
+// A change of other tests does not count.
 func changeNear(test Test, changedFiles []string) change {
 	inPackage := func(file string) bool {
 		dir := path.Dir(test.File)
 		if path.Ext(file) == ".go" {
-			return path.Dir(file) == dir
+			return path.Dir(file) == dir && !strings.HasSuffix(file, "_test.go")
 		}
 		return strings.HasPrefix(file, dir+"/") && path.Ext(file) != ".md"
 	}

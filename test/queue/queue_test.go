@@ -53,7 +53,7 @@ func TestOrder(t *testing.T) {
 		t.Fatal(err)
 	}
 	suites := []Suite{suite(t, "-skip=^TestHeavy$|^TestLong$/^part$ ./clusters ./edited ./embedded"), suite(t, "-cluster make cost"), suite(t, "-run=^TestParts$/^(a|b)$ ./parts")}
-	jobs, err := Plan(suites, packages, durations, []string{"edited/new_test.go", "embedded/objects/a.sql", "clusters/README.md", "clusters/below/a.go"})
+	jobs, err := Plan(suites, packages, durations, []string{"edited/new_test.go", "edited/code.go", "embedded/objects/a.sql", "parts/b_test.go", "clusters/README.md", "clusters/below/a.go"})
 	const want = "[./edited TestEdited make cost ./edited TestOld ./embedded TestSQL ./clusters TestLong ./clusters TestNew ./clusters TestShort " +
 		"./clusters TestUnit and 1 more ./parts TestParts]"
 	if got := fmt.Sprint(jobs); err != nil || got != want {
