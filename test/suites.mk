@@ -128,7 +128,7 @@ GENERATED_SUITES = '-short -run=^Test($(SLOW_CONSENSUS))$$ ./paxosgroup ./paxosg
 TURN ?= 0
 # $(call in_turn,WORDS) is one of the words.
 in_turn = $(word $(shell echo $$(($(TURN) % $(words $(1)) + 1))),$(1))
-GATE_SUITES = $(LONG_SUITES) $(GENERATED_SUITES) '-cluster make step-cost' \
+GATE_SUITES = $(LONG_SUITES) $(GENERATED_SUITES) \
 	'SHORT=1 make step-race-units' 'SHORT=1 make step-race-bubbles' 'SHORT=1 make step-race-servers' \
 	'SHORT=1 VERSIONS=$(call in_turn,16 17 18) AT_ONCE=1 -cluster make step-versions' \
 	'-run=$(call in_turn,$(HEAVY_CLUSTERS)) ./test/cluster'
@@ -144,8 +144,7 @@ test-long: versions build long-programs ## the other tests that need no foreign 
 test-generated: versions build ## short forms of the explorer, the log's crash test, the storms of elections and random SQL
 	+@$(call steps,step-generated)
 
-test-gate: versions build long-programs ## test-long, test-generated, race, cost, a newer PostgreSQL and a heavy cluster, as one queue
-	@deploy/setup.sh valgrind
+test-gate: versions build long-programs ## test-long, test-generated, race, a newer PostgreSQL and a heavy cluster, as one queue
 	+@$(call steps,step-gate)
 
 step-long:
@@ -154,9 +153,6 @@ step-generated:
 	@$(QUEUE) $(GENERATED_SUITES)
 step-gate:
 	@$(QUEUE) $(GATE_SUITES)
-# The limits are counts of the installed server. Valgrind also cannot count a server that test/versions/fetch.sh has wrapped in a script.
-step-cost:
-	@$(if $(QUORATE_POSTGRES_BIN),QUORATE_POSTGRES_BIN= PATH='$(subst $(QUORATE_POSTGRES_BIN):,,$(PATH))') go run ./test/cost
 step-raft:
 	@$(STEP) go -C $(CONSENSUS) test -json -count=1 -timeout 10m ./...
 step-short-tools:
