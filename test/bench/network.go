@@ -180,7 +180,8 @@ func (b *bench) onLink(ctx context.Context, both [2]linked, name string, link pa
 			if err != nil {
 				return err
 			}
-			paced, err := b.pgbenchAfter(ctx, one.dsn, insert, 16, 0, seconds, "--rate", "100")
+			// The first transactions of the sessions would be more than a hundredth of all, and they fill the caches.
+			paced, err := b.pgbenchAfter(ctx, one.dsn, insert, 16, 1, seconds, "--rate", "100")
 			if err == nil {
 				err = one.settle(ctx)
 			}
