@@ -17,14 +17,17 @@ import (
 )
 
 const (
-	// Trickle is the rate, in bytes a second, below which a leader looks for a better one: 5 Mbit/s.
-	Trickle = 5e6 / 8
+	// trickle is the rate, in bytes a second, below which a leader looks for a better one: 5 Mbit/s.
+	trickle = 5e6 / 8
+	// trickleWithoutBBR takes its place under other algorithms: 1 Mbit/s. A few lost packets slow a long transfer to some
+	// Mbit/s there, while the short one of a contest can be ten times as fast on an equal link.
+	trickleWithoutBBR = 1e6 / 8
 	// betterBy is far more than the factor of three by which lossy links of one kind differ from run to run.
 	betterBy = 10
 
 	tryFor      = 2 * time.Second
 	tryBytesMin = 512 << 10
-	tryBytesMax = uint64(betterBy * Trickle * (tryFor / time.Second))
+	tryBytesMax = uint64(betterBy * trickle * (tryFor / time.Second))
 	// answerWithin leaves time for a question and its answer to cross a link that is full.
 	answerWithin = tryFor + 2*time.Second
 	// heardWithin tells a follower that has nothing to receive from one that is gone.
@@ -41,6 +44,13 @@ type Peers interface {
 type Backlog struct {
 	Moves bool    // they do, and entries are arriving in a quorum
 	Rate  float64 // they have done so for seconds, and the fastest of these links takes so many bytes a second; else 0
+
+	withoutBBR bool // one of these links has another algorithm
+}
+
+// Trickles reports whether the leader should look for a better one.
+func (b Backlog) Trickles() bool {
+	return b.Rate > 0 && b.Rate < trickle && (!b.withoutBBR || b.Rate < trickleWithoutBBR)
 }
 
 // BacklogOf returns the backlog of a group that this region leads.
@@ -68,6 +78,7 @@ func BacklogOf(st paxosgroup.Status, linkTo func(region string) link.State) (b B
 	if !quorumOf(func(s link.State) bool { return s.EntriesRate == 0 }) {
 		for _, s := range answering {
 			b.Rate = max(b.Rate, s.EntriesRate)
+			b.withoutBBR = b.withoutBBR || s.Algorithm != "" && s.Algorithm != link.BBR
 		}
 	}
 	return b

@@ -58,3 +58,15 @@ func TestTrouble(t *testing.T) {
 		}
 	}
 }
+
+func TestLossesUnderCubicAreNoTrickle(t *testing.T) {
+	const mbit = 1e6 / 8
+	for b, want := range map[Backlog]bool{
+		{}: false, {Rate: 3 * mbit}: true, {Rate: 6 * mbit}: false,
+		{Rate: 3 * mbit, withoutBBR: true}: false, {Rate: mbit / 2, withoutBBR: true}: true,
+	} {
+		if b.Trickles() != want {
+			t.Errorf("%+v: Trickles is %t", b, !want)
+		}
+	}
+}

@@ -43,7 +43,7 @@ func (p *Prover) observeLinks(now time.Time) {
 	switch age := now.Sub(last.at); {
 	case age < p.limits.Late && len(last.faster) > 0:
 		p.Note(liveness.Confirmation, liveness.Failed)
-	case age >= p.limits.Overdue && b.Rate > 0 && b.Rate < links.Trickle:
+	case age >= p.limits.Overdue && b.Trickles():
 		wake(p.compare)
 	}
 }
@@ -54,7 +54,7 @@ func (p *Prover) compareLinks(ctx context.Context) {
 	recent := time.Since(p.contest.at) < p.limits.Overdue
 	p.mu.Unlock()
 	b, st := p.backlog()
-	if recent || b.Rate == 0 {
+	if recent || !b.Trickles() {
 		return
 	}
 	faster := links.Outpacing(ctx, p.cfg.Shards.Main().Peers().Clients(), st, b.Rate)
