@@ -48,6 +48,8 @@ func TestNameThatPassesAfterARollback(t *testing.T) {
 		{"a dropped schema", []string{failed, load, "DROP SCHEMA live"}, goLive, true},
 		{"a rollback of TRUNCATE", []string{"SAVEPOINT s; TRUNCATE other; ROLLBACK TO s", name, freeName}, passName, true},
 		{"a rollback of CREATE INDEX", []string{"SAVEPOINT s; CREATE INDEX ON other (id); ROLLBACK TO s", name, freeName}, passName, true},
+		{"a rollback of CREATE INDEX, with a comment", []string{"SAVEPOINT s; CREATE INDEX ON other (id) /* not concurrently */; ROLLBACK TO s", name, freeName}, passName, true},
+		{"a rollback of DROP INDEX, with a comment", []string{"SAVEPOINT s; DROP INDEX by_id /* not concurrently */; ROLLBACK TO s", name, freeName}, passName, true},
 		{"a rollback of ALTER INDEX", []string{"SAVEPOINT s; ALTER INDEX by_id SET (fillfactor = 50); ROLLBACK TO s", name, freeName}, passName, true},
 		{"such commands that stay", []string{"TRUNCATE other, next", "CREATE INDEX ON other (id)", "DROP INDEX by_id", name, freeName}, passName, false},
 		{"the rollback was in the last transaction", []string{kept, row, freeLabel}, passLabel, false},

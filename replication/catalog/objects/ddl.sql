@@ -197,7 +197,8 @@ BEGIN
         END IF;
     END IF;
     -- A concurrent command on an index must be the first to write. A concurrent refresh takes back the settings of its own commands.
-    IF (tag NOT IN ('CREATE INDEX', 'DROP INDEX') OR pg_current_xact_id_if_assigned() IS NOT NULL OR current_query() !~* '\mconcurrently\M' COLLATE "C")
+    IF (tag NOT IN ('CREATE INDEX', 'DROP INDEX') OR pg_current_xact_id_if_assigned() IS NOT NULL OR current_query() !~* '\mconcurrently\M' COLLATE "C"
+        OR NOT quorate.says(current_query(), '\mindex\s+concurrently\M'))
        AND (tag = 'REFRESH MATERIALIZED VIEW' OR current_setting('quorate.in_refresh', true) IS DISTINCT FROM 'on') THEN
         context := quorate.note_begun();
     END IF;
