@@ -769,10 +769,14 @@ func resident(t *testing.T, pid int) int64 {
 }
 
 // A region is re-seeded, and its sidecar is killed while the image is being loaded. The
-// old database still exists, and the sidecar starts again by itself. This runs after a
-// scenario that leaves much to load.
+// old database still exists, and the sidecar starts again by itself.
 func seedKilledHalfWay(t *testing.T, c *Cluster) {
-	region := c.other(c.Leader())
+	leader := c.Leader()
+	// Values of this size are stored as they are, so that the database has much to load.
+	c.Exec(leader, "CREATE TABLE to_load (id int PRIMARY KEY, filler text)",
+		"INSERT INTO to_load SELECT n, repeat(md5(n::text), 30) FROM generate_series(1, 130000) n")
+	c.AwaitEqual()
+	region := c.other(leader)
 	type databases struct {
 		app        uint32
 		size, seed int64
