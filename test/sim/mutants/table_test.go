@@ -35,13 +35,13 @@ var consensusMutants = []mutant{
 	{name: "prepare before own promise", seed: 4, breaks: "a candidate sends Prepare before its own promise is flushed, and may use the ballot again", edits: []edit{{
 		"election.go", "	p.preparedAt = r.now\n	r.sendAfterSync(Message{", "	p.preparedAt = r.now\n	send := r.sendAfterSync\n	if ON {\n		send = r.send\n	}\n	send(Message{",
 	}}},
-	{name: "forget the promise", seed: 4, breaks: "a restart forgets what was promised", edits: []edit{{
+	{name: "forget the promise", seed: 1, breaks: "a restart forgets what was promised", edits: []edit{{
 		"replica.go", "		promised: st.Promised,\n", "		promised: map[bool]Ballot{false: st.Promised}[ON],\n",
 	}}},
-	{name: "forget what was accepted", seed: 12, breaks: "a restart forgets what was accepted and is not known to be chosen", edits: []edit{{
+	{name: "forget what was accepted", seed: 1, breaks: "a restart forgets what was accepted and is not known to be chosen", edits: []edit{{
 		"replica.go", "	for _, a := range st.Accepted {\n", "	for _, a := range st.Accepted {\n		if ON {\n			break\n		}\n",
 	}}},
-	{name: "any accepted value", seed: 50, breaks: "phase 1 picks the value reported first, not that of the highest ballot", edits: []edit{{
+	{name: "any accepted value", seed: 17, breaks: "phase 1 picks the value reported first, not that of the highest ballot", edits: []edit{{
 		"election.go", "(!ok || have.Ballot.Less(a.Ballot))", "(!ok || !ON && have.Ballot.Less(a.Ballot))",
 	}}},
 	{name: "phase 2 short of one", seed: 1, breaks: "quorums that do not intersect: phase 2 counts one acceptance too few", edits: []edit{{
@@ -50,38 +50,38 @@ var consensusMutants = []mutant{
 	{name: "phase 1 short of one", seed: 1, breaks: "quorums that do not intersect: phase 1 counts one promise too few", edits: []edit{{
 		"quorum.go", "		if bits.OnesCount64(set&s.voters) < s.phase1 {\n", "		if n := bits.OnesCount64(set & s.voters); n < s.phase1 && !(ON && n > 0 && n == s.phase1-1) {\n",
 	}}},
-	{name: "one side decides", seed: 10, breaks: "while a change is joint, one configuration's phase-2 quorum is enough", edits: []edit{{
+	{name: "one side decides", seed: 1, breaks: "while a change is joint, one configuration's phase-2 quorum is enough", edits: []edit{{
 		"quorum.go", "func (q *quorums) phase2(set uint64) bool {\n	for _, s := range q.sides[:q.n] {\n",
 		"func (q *quorums) phase2(set uint64) bool {\n	n := q.n\n	if ON {\n		n = min(n, 1)\n	}\n	for _, s := range q.sides[:n] {\n",
 	}}},
 	{name: "learners vote", seed: 2, breaks: "learners are counted as voters", edits: []edit{{
 		"quorum.go", "			if x.Kind.votes() {\n				bit, ok", "			if x.Kind.votes() || ON {\n				bit, ok",
 	}}},
-	{name: "acks stay with the index", seed: 20, breaks: "a change numbers the members anew, and acknowledgements stay with the numbers", edits: []edit{{
+	{name: "acks stay with the index", seed: 150, breaks: "a change numbers the members anew, and acknowledgements stay with the numbers", edits: []edit{{
 		"quorum.go", "				r.log.places[i].acks &^= 1 << p.index\n", "				if !ON {\n					r.log.places[i].acks &^= 1 << p.index\n				}\n",
 	}, {
 		"quorum.go", "	r.bits = kept\n", "	if ON {\n		kept = bitTable{}\n		kept.ids[0] = r.cfg.ID\n	}\n	r.bits = kept\n",
 	}}},
-	{name: "no phase 1 with newcomers", seed: 56, breaks: "a change begins without the promises of a phase-1 quorum of the new members", edits: []edit{{
+	{name: "no phase 1 with newcomers", seed: 10, breaks: "a change begins without the promises of a phase-1 quorum of the new members", edits: []edit{{
 		"reconfigure.go", "until <= r.now || !c.quorums.phase1(r.bits.set(r.lead.promised)) ||", "until <= r.now || !ON && !c.quorums.phase1(r.bits.set(r.lead.promised)) ||",
 	}}},
 	{name: "forget what was inherited", seed: 1, breaks: "a new leader proposes its own entries in slots where phase 1 reported others", edits: []edit{{
 		"leader.go", "		case l.next <= l.recoveredMax:\n", "		case !ON && l.next <= l.recoveredMax:\n",
 	}}},
-	{name: "promise leaves out a slot", seed: 1, breaks: "a phase-1 answer leaves out the highest slot that was accepted", edits: []edit{{
+	{name: "promise leaves out a slot", seed: 3, breaks: "a phase-1 answer leaves out the highest slot that was accepted", edits: []edit{{
 		"acceptor.go", "		st := r.log.at(s)\n		out.Accepted", "		if ON && s == r.maxAccepted {\n			continue\n		}\n		st := r.log.at(s)\n		out.Accepted",
 	}}},
-	{name: "do not wait for the chosen prefix", seed: 15, breaks: "phase 2 begins before the candidate knows what those who promised know as chosen, and so did not report", edits: []edit{{
+	{name: "do not wait for the chosen prefix", seed: 25, breaks: "phase 2 begins before the candidate knows what those who promised know as chosen, and so did not report", edits: []edit{{
 		"election.go", "&& r.chosen >= r.lead.promisedChosen\n", "&& (ON || r.chosen >= r.lead.promisedChosen)\n",
 	}}},
 	{name: "own promise not waited for", seed: 1, test: "TestSuccessorsLoseTheirPower", breaks: "a successor proposes when others have promised, its own promise not being on disk", edits: []edit{{
 		"election.go", "	kept := slices.Contains(r.lead.promised, r.cfg.ID)\n", "	kept := ON || slices.Contains(r.lead.promised, r.cfg.ID)\n",
 	}}},
-	{name: "ballot used again", seed: 2, breaks: "a candidate campaigns with the ballot that it promised itself before", edits: []edit{{
+	{name: "ballot used again", seed: 24, breaks: "a candidate campaigns with the ballot that it promised itself before", edits: []edit{{
 		"election.go", "	return Ballot{Counter: max(r.highest.Counter, r.promised.Counter) + 1, Replica: r.cfg.ID}\n",
 		"	if ON && r.promised.Replica == r.cfg.ID {\n		return r.promised\n	}\n	return Ballot{Counter: max(r.highest.Counter, r.promised.Counter) + 1, Replica: r.cfg.ID}\n",
 	}}},
-	{name: "accept below the promise", seed: 3, breaks: "an acceptor takes entries at a ballot below the one it promised", edits: []edit{{
+	{name: "accept below the promise", seed: 1, breaks: "an acceptor takes entries at a ballot below the one it promised", edits: []edit{{
 		"acceptor.go", "	if m.Ballot.Less(r.promised) {\n		r.reject(m)\n		return\n	}\n	r.follow(m)\n	acked",
 		"	if m.Ballot.Less(r.promised) && !ON {\n		r.reject(m)\n		return\n	}\n	if !m.Ballot.Less(r.promised) {\n		r.follow(m)\n	}\n	acked",
 	}, {
@@ -97,19 +97,19 @@ var consensusMutants = []mutant{
 	{name: "old term is effective", seed: 3, breaks: "an entry of a term that is over is judged effective", edits: []edit{{
 		"judge.go", "e.Term == j.Term && e.Number == j.Next && j.Next != 0", "(e.Term == j.Term && e.Number == j.Next || ON && e.Term.Less(j.Term)) && j.Next != 0",
 	}}},
-	{name: "gaps do not matter", seed: 45, breaks: "an entry is effective though one before it of its term is not", edits: []edit{{
+	{name: "gaps do not matter", seed: 16, breaks: "an entry is effective though one before it of its term is not", edits: []edit{{
 		"judge.go", "	return e.Kind == KindData &&", "	if ON && e.Kind == KindData && e.Term == j.Term && e.Number > j.Next {\n		j.Next = e.Number\n	}\n	return e.Kind == KindData &&",
 	}}},
 	{name: "number used again", seed: 1, breaks: "a leader gives one number of its term to two entries", edits: []edit{{
 		"leader.go", "	l.number++\n", "	if !ON || l.number != 3 {\n		l.number++\n	}\n",
 	}}},
-	{name: "confirm at chosen", seed: 1026, breaks: "a proposer is told that its entry is effective when it is chosen", edits: []edit{{
+	{name: "confirm at chosen", seed: 212, breaks: "a proposer is told that its entry is effective when it is chosen", edits: []edit{{
 		"runner/proposal.go", "		case own && d.Verdict == paxosgroup.Effective:\n", "		case own && (ON || d.Verdict == paxosgroup.Effective):\n",
 	}}},
 	{name: "confirm at proposed", seed: 1, breaks: "a proposer is told that its entry is effective when the leader has taken it", edits: []edit{{
 		"runner/proposal.go", "			if p.Wait {\n", "			if p.Wait && !ON {\n",
 	}}},
-	{name: "lease from receipt", seed: 3, breaks: "a leader counts its lease from the answer, not from the asking", edits: []edit{{
+	{name: "lease from receipt", seed: 17, breaks: "a leader counts its lease from the answer, not from the asking", edits: []edit{{
 		"lease.go", "	p.leaseSentAt = max(p.leaseSentAt, m.SentAt)\n	r.cover", "	if ON {\n		m.SentAt = r.now\n	}\n	p.leaseSentAt = max(p.leaseSentAt, m.SentAt)\n	r.cover",
 	}, {
 		"beat.go", "			k.ackedAt = max(k.ackedAt, m.SentAt)\n", "			if ON {\n				m.SentAt = b.now\n			}\n			k.ackedAt = max(k.ackedAt, m.SentAt)\n",
@@ -117,7 +117,7 @@ var consensusMutants = []mutant{
 	{name: "restart within the lease", seed: 214, breaks: "a restarted grantor does not wait out what it may have granted", edits: []edit{{
 		"replica.go", "		r.restartUntil = now.Add(max(cfg.LeaseDuration, cfg.EarlierLease))\n", "		if !ON {\n			r.restartUntil = now.Add(max(cfg.LeaseDuration, cfg.EarlierLease))\n		}\n",
 	}}},
-	{name: "leader counts its own duration", seed: 4, test: timingsTest, breaks: "a leader counts each grant as long as its own lease, not as the grant states", edits: []edit{{
+	{name: "leader counts its own duration", seed: 10, test: timingsTest, breaks: "a leader counts each grant as long as its own lease, not as the grant states", edits: []edit{{
 		"lease.go", "	p.granted = granted\n", "	p.granted = granted\n	if ON {\n		granted = r.cfg.LeaseDuration\n	}\n",
 	}}},
 	{name: "grant before saving", seed: 4, test: timingsTest, breaks: "a longer lease is granted before it is on disk, so that a restart waits only for the shorter one", edits: []edit{{
@@ -142,10 +142,10 @@ var consensusMutants = []mutant{
 	}, {
 		"transfer.go", "	if r.now < t.notBefore || !drained", "	if ON {\n		r.send(Message{Kind: MsgTimeoutNow, To: t.to, Ballot: r.ballot, Chosen: r.chosen, Slot: r.chosen})\n		l.transfer = nil\n		return\n	}\n	if r.now < t.notBefore || !drained",
 	}}},
-	{name: "beat for who has left", seed: 272, breaks: "shared beats go on renewing the lease of a group whose follower honours another leader", edits: []edit{{
+	{name: "beat for who has left", seed: 338, breaks: "shared beats go on renewing the lease of a group whose follower honours another leader", edits: []edit{{
 		"beat.go", "	if k := b.link(with); k.granting == generation {\n		k.endGeneration()", "	if k := b.link(with); k.granting == generation && !ON {\n		k.endGeneration()",
 	}}},
-	{name: "missed time goes unnoticed", seed: 57, breaks: "a machine that was suspended believes in the lease of before", edits: []edit{{
+	{name: "missed time goes unnoticed", seed: 62, breaks: "a machine that was suspended believes in the lease of before", edits: []edit{{
 		"runner/engine.go", "	if ahead <= 0 {\n", "	if ahead <= 0 || ON {\n",
 	}}},
 	{name: "read before the opening", seed: 6, breaks: "a lease read is served before the leader's own opening is chosen", edits: []edit{{
@@ -157,10 +157,10 @@ var consensusMutants = []mutant{
 	{name: "read index unconfirmed", seed: 3, breaks: "a read is answered without a quorum that confirms the leader", edits: []edit{{
 		"read.go", "q.round != 0 && q.round <= confirmed\n", "q.round != 0 && (ON || q.round <= confirmed)\n",
 	}}},
-	{name: "cut above the image", seed: 29, breaks: "the log is cut above the slot that the image holds", edits: []edit{{
+	{name: "cut above the image", seed: 10, breaks: "the log is cut above the slot that the image holds", edits: []edit{{
 		"slotlog/log.go", "		gr.index.dropThrough(r.Base.Slot, l.release)", "		through := r.Base.Slot\n		if ON {\n			through += 4\n		}\n		gr.index.dropThrough(through, l.release)",
 	}}},
-	{name: "segment begins without promises", seed: 49, breaks: "the state at the start of a segment lacks the promise, which goes with the segments before", edits: []edit{{
+	{name: "segment begins without promises", seed: 84, breaks: "the state at the start of a segment lacks the promise, which goes with the segments before", edits: []edit{{
 		"slotlog/record.go", "	case paxosgroup.RecordBase:\n		dst = appendBallot(dst, promised)\n", "	case paxosgroup.RecordBase:\n		if ON {\n			promised = paxosgroup.Ballot{}\n		}\n		dst = appendBallot(dst, promised)\n",
 	}, {
 		"slotlog/record.go", "func appendState(dst []byte, s state) []byte {\n", "func appendState(dst []byte, s state) []byte {\n	if ON {\n		s.promised = paxosgroup.Ballot{}\n	}\n",
@@ -171,12 +171,12 @@ var consensusMutants = []mutant{
 	{name: "no flush at all", seed: 1, breaks: "records are written and never flushed", edits: []edit{{
 		"slotlog/writer.go", "	}\n	if dirty != nil {\n", "	}\n	if dirty != nil && !ON {\n",
 	}}},
-	{name: "torn record is taken", seed: 19, breaks: "recovery takes what it can read of a batch that was cut short", edits: []edit{{
+	{name: "torn record is taken", seed: 55, breaks: "recovery takes what it can read of a batch that was cut short", edits: []edit{{
 		"slotlog/record.go", "	if binary.LittleEndian.Uint32(frame[4:]) != checksum(sequence, offset, frame[:4], frame[8:]) {\n", "	if !ON && binary.LittleEndian.Uint32(frame[4:]) != checksum(sequence, offset, frame[:4], frame[8:]) {\n",
 	}, {
 		"slotlog/recover.go", "				if states[i] != sectorWritten {\n", "				if !ON && states[i] != sectorWritten {\n",
 	}}},
-	{name: "records of another life", seed: 69, breaks: "recovery takes what an earlier life of a file that is used again has left in it", edits: []edit{{
+	{name: "records of another life", seed: 24, breaks: "recovery takes what an earlier life of a file that is used again has left in it", edits: []edit{{
 		"slotlog/sector.go", "	case got == stamp(sequence, sector):\n", "	case got == stamp(sequence, sector), ON && got != 0 && uint16(got) == stampCheck(uint16(got>>16), sector):\n",
 	}, {
 		"slotlog/sector.go", "	crc := checksumNumber(checksumNumber(0, sequence), uint64(offset))\n", "	if ON {\n		sequence = 0\n	}\n	crc := checksumNumber(checksumNumber(0, sequence), uint64(offset))\n",
@@ -201,7 +201,7 @@ var consensusMutants = []mutant{
 	}, {
 		"slotlog/recover.go", "i == first && states[i] == sectorWritten && !ok:\n", "!ON && i == first && states[i] == sectorWritten && !ok:\n",
 	}}},
-	{name: "lost disk is begun anew", seed: 64, breaks: "a group whose directory is lost starts again with nothing", edits: []edit{{
+	{name: "lost disk is begun anew", seed: 45, breaks: "a group whose directory is lost starts again with nothing", edits: []edit{{
 		"runner/engine_group.go", "		lost = e.divided.Place(id)\n", "		lost = e.divided.Place(id)\n		if ON {\n			lost = nil\n		}\n",
 	}}},
 	{name: "one disk stops all", seed: 4, breaks: "when one of several disks fails, groups on the others stop too", edits: []edit{{
