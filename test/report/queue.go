@@ -1,8 +1,10 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -10,8 +12,8 @@ import (
 	"maps"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -68,11 +70,9 @@ func runQueue(out io.Writer, args []string) error {
 		return fmt.Errorf("interrupted: %d jobs have not started", len(left))
 	}
 	printCosts(out, outcomes)
-	for _, job := range left {
-		fmt.Fprintf(out, "%s %s: no time is left\n", notRun, cmp.Or(strings.TrimSpace(queue.Key(job.Package, strings.Join(job.Tests, " "))), job.String()))
-	}
+	err = writeLeftOut(filepath.Join(*results, "queue.json"), left)
 	if *record {
-		err = recordDurations(durations, outcomes)
+		err = errors.Join(err, recordDurations(durations, outcomes))
 	}
 	for _, o := range outcomes {
 		if o.err != nil {
@@ -80,6 +80,25 @@ func runQueue(out io.Writer, args []string) error {
 		}
 	}
 	return err
+}
+
+// writeLeftOut writes the events of skipped tests for the jobs that have not started, so that the summary names and counts them.
+func writeLeftOut(path string, left []queue.Job) error {
+	var events bytes.Buffer
+	encoder := json.NewEncoder(&events)
+	for _, job := range left {
+		pkg, tests := queue.ImportPath(job.Package), job.Tests
+		if job.Package == "" {
+			pkg, tests = "", []string{job.String()}
+		}
+		for _, test := range tests {
+			reason := event{Action: "output", Package: pkg, Test: test, Output: notRun + noTime}
+			if err := errors.Join(encoder.Encode(reason), encoder.Encode(event{Action: "skip", Package: pkg, Test: test})); err != nil {
+				return err
+			}
+		}
+	}
+	return os.WriteFile(path, events.Bytes(), 0o644)
 }
 
 func plan(texts []string, durations queue.Durations, since string) ([]queue.Job, error) {

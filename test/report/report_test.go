@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"quorate/test/queue"
 )
 
 // sample has a test that passes, one that fails, two that are skipped, one that times out, and a
@@ -79,6 +81,24 @@ func TestSummary(t *testing.T) {
 	want += "NOT RUN a TestTool (units): npm is missing\nFAILED b TestBad (units)\nFAILED b (units)\n21 passed, 1 failed, 2 skipped\n"
 	var out strings.Builder
 	if err := summarize(&out, []string{write(t, "quick.json", quick.String()), write(t, "units.json", sample)}, true); err != nil || out.String() != want {
+		t.Errorf("printed:\n%s\nwant:\n%s\n%v", &out, want, err)
+	}
+}
+
+func TestSummaryNamesWhatAQueueLeftOut(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "queue.json")
+	left := []queue.Job{{Package: "./snapshot", Tests: []string{"TestA", "TestB"}}, {Suite: queue.Suite{Command: []string{"make", "step-raft"}}}}
+	if err := writeLeftOut(file, left); err != nil {
+		t.Fatal(err)
+	}
+	const want = `the slowest of 0 tests:
+NOT RUN quorate/snapshot TestA (queue): the time limit was reached
+NOT RUN quorate/snapshot TestB (queue): the time limit was reached
+NOT RUN make step-raft (queue): the time limit was reached
+0 passed, 0 failed, 3 skipped; the time limit has left out 3
+`
+	var out strings.Builder
+	if err := summarize(&out, []string{file}, true); err != nil || out.String() != want {
 		t.Errorf("printed:\n%s\nwant:\n%s\n%v", &out, want, err)
 	}
 }
