@@ -25,7 +25,7 @@ func (i *Intact) holds(inc paxosgroup.Incarnation, serverStarted time.Time) bool
 // IsIntact reports whether a database that has a mark now is known to have all its effective commits.
 func (id *Identity) IsIntact(now pgserver.Mark, serverStarted time.Time) bool {
 	was := id.Server
-	return id.Intact.holds(now.Incarnation, serverStarted) && was != nil && was.Incarnation == now.Incarnation && was.Place == now.Place && was.Differs(now) == nil
+	return id.Intact.holds(now.Incarnation, serverStarted) && was != nil && was.Incarnation == now.Incarnation && was.Same(now.Directory) && was.Differs(now) == nil
 }
 
 // OnlyRestored reports whether the database is to be replaced for no other reason than that its whole server was set back.

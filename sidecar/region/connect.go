@@ -249,7 +249,7 @@ func (c *connection) recognise(ctx context.Context) (why, err error) {
 	}
 	c.mark = now
 	err = c.member.Mark(func(id *cluster.Identity) {
-		if id.Intact != nil && id.Intact.ServerStarted.Equal(c.start) && id.Server != nil && id.Server.Place != now.Place {
+		if id.Intact != nil && id.Intact.ServerStarted.Equal(c.start) && id.Server != nil && !id.Server.Same(now.Directory) {
 			id.Intact = nil // the former mark would not have shown an exchange
 		}
 		id.Server = &now

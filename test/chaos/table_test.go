@@ -354,6 +354,12 @@ var mutantsOfOneLog = []mutant{
 		tests: []string{"sidecar/postgres/pgserver TestAnotherServerIsRecognised"},
 	},
 	{
+		name:   "recovery looks like an exchange",
+		breaks: "after the crash of a backend, a region discards a database that was created or seeded shortly before",
+		edits:  []edit{{"sidecar/postgres/pgserver/servermark.go", " && d.Run == now.Run && ", " && (ON || d.Run == now.Run) && "}},
+		tests:  []string{"sidecar/postgres/pgserver TestCrashRecoveryIsNoExchange"},
+	},
+	{
 		name:   "all that is in suspense is remembered",
 		breaks: "a sidecar without a quorum remembers every commit of clients that do not wait for one",
 		edits: []edit{

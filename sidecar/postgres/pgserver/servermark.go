@@ -25,26 +25,34 @@ type Mark struct {
 }
 
 // Directory tells a database from a copy that was given its oid, because the copy's directory is newer. The time counts
-// only at the same Place, because a server's files may be moved while it is down.
+// only at the same Place, because a server's files may be moved while it is down. A newer time proves an exchange only in the
+// same Run, because recovery from a crash repeats each CREATE DATABASE since the last checkpoint.
 type Directory struct {
 	Place   string `json:"place,omitempty"` // the server's start, and the path
+	Run     string `json:"run,omitempty"`   // the checkpointer's start, which changes when a backend crashes
 	Created string `json:"created,omitempty"`
 }
 
 // ReadDirectory returns that of the session's database.
 func ReadDirectory(ctx context.Context, conn *pgx.Conn) (d Directory, err error) {
 	err = conn.QueryRow(ctx, `SELECT concat(extract(epoch FROM pg_postmaster_start_time()), ' ', directory),
+			concat((SELECT extract(epoch FROM max(backend_start)) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'checkpointer')),
 			concat(extract(epoch FROM (pg_stat_file(directory || 'PG_VERSION', true)).modification))
-		FROM regexp_replace(pg_relation_filepath('pg_class'), '[^/]*$', '') directory`).Scan(&d.Place, &d.Created)
+		FROM regexp_replace(pg_relation_filepath('pg_class'), '[^/]*$', '') directory`).Scan(&d.Place, &d.Run, &d.Created)
 	if err != nil {
 		return d, fmt.Errorf("identify the database's directory: %w", err)
 	}
 	return d, nil
 }
 
-// Remade reports whether the directory was made again since d was read.
+// Remade reports whether another database is known to have taken the directory since d was read.
 func (d Directory) Remade(now Directory) bool {
-	return d.Place == now.Place && d.Created != now.Created
+	return d.Place == now.Place && d.Run == now.Run && d.Created != now.Created
+}
+
+// Same reports whether that is known not to have happened. After a restart, and after some crashes, neither is known.
+func (d Directory) Same(now Directory) bool {
+	return d.Place == now.Place && d.Created == now.Created
 }
 
 // PublicationMark is a query that describes the publication $1. The owner is not
