@@ -92,25 +92,34 @@ func TestGuesses(t *testing.T) {
 		postgrestest.Exec(t, follower, "SELECT pg_replication_origin_create('quorate_guesses')", "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('quorate_guesses')",
 			"SET session_replication_role = replica", "CREATE FUNCTION public.slow(int) RETURNS int IMMUTABLE LANGUAGE sql RETURN $1")
 		const table = "CREATE TABLE public.t (id int, n int, at timestamptz)"
+		const rewrite = "SET LOCAL quorate.compute_rewrites = on; ALTER TABLE t ALTER n TYPE bigint USING slow(n), ADD CHECK (n > 0)"
 		for _, c := range []struct {
 			sql, here string // here precedes the guess in the follower
+			instead   string // if not empty, the command that commits instead of the guessed one
 			fulfils   bool
 		}{
-			{"CREATE INDEX ON t (slow(id))", "", true},
-			{"CREATE INDEX ON t (slow(id))", "CREATE INDEX t_slow_idx ON public.t (n)", false},
-			{"CREATE INDEX ON t (slow(id)) WHERE at < 'now'", "", true},
-			{"SET LOCAL quorate.compute_rewrites = on; ALTER TABLE t ALTER n TYPE bigint USING slow(n), ADD CHECK (n > 0)", "", true},
-			{"SET LOCAL quorate.compute_rewrites = on; ALTER TABLE t ALTER n TYPE bigint USING slow(n), ADD CHECK (n > 0)", "CREATE TABLE public.other (n int CONSTRAINT t_n_check CHECK (n > 1))", false},
+			{sql: "CREATE INDEX ON t (slow(id))", fulfils: true},
+			{sql: "CREATE INDEX ON t (slow(id))", instead: "CREATE INDEX ON t (slow(n))"}, // PostgreSQL gives both the same name.
+			{sql: "CREATE INDEX ON t (slow(id))", here: "CREATE INDEX t_slow_idx ON public.t (n)"},
+			{sql: "CREATE INDEX ON t (slow(id)) WHERE at < 'now'", fulfils: true},
+			{sql: rewrite, fulfils: true},
+			{sql: rewrite, here: "CREATE TABLE public.other (n int CONSTRAINT t_n_check CHECK (n > 1))"},
 		} {
-			postgrestest.Exec(t, client, "DROP TABLE IF EXISTS t", table, "INSERT INTO t VALUES (1, 1)")
-			guess, command := messagesOf(t, own, client, c.sql)
+			messages := func(sql string) (guess, command []byte) {
+				postgrestest.Exec(t, client, "DROP TABLE IF EXISTS t", table, "INSERT INTO t VALUES (1, 1)")
+				return messagesOf(t, own, client, sql)
+			}
+			guess, command := messages(c.sql)
+			if c.instead != "" {
+				_, command = messages(c.instead)
+			}
 			postgrestest.Exec(t, follower, "BEGIN", table, c.here)
 			g, err := catalog.ReplayGuess(ctx(t), follower, guess)
 			if err != nil {
 				t.Fatalf("%s: %v", c.sql, err)
 			}
 			if fulfils, err := g.Fulfils(ctx(t), follower, command); err != nil || fulfils != c.fulfils {
-				t.Errorf("%s after %q: fulfilled is %t, %v", c.sql, c.here, fulfils, err)
+				t.Errorf("%+v: fulfilled is %t, %v", c, fulfils, err)
 			}
 			postgrestest.Exec(t, follower, "ROLLBACK")
 		}
