@@ -73,7 +73,8 @@ func TestMutants(t *testing.T) {
 				t.FailNow()
 			}
 		}
-		cmd := exec.CommandContext(ctx, tests[directory], "-test.v", "-test.timeout=9m", "-test.run=^"+strings.ReplaceAll(name, "/", "$/^")+"$")
+		// Only the first failure is reported, and each further subtest might wait for a timeout of its own.
+		cmd := exec.CommandContext(ctx, tests[directory], "-test.v", "-test.failfast", "-test.timeout=9m", "-test.run=^"+strings.ReplaceAll(name, "/", "$/^")+"$")
 		if directory == "test/upgrade" { // it would skip most releases
 			cmd.Args = append(cmd.Args, "-upgrade.release")
 		}
