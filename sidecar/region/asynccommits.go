@@ -50,8 +50,8 @@ func announces(body []byte) bool {
 }
 
 // inSuspense returns the newest transactions whose commits were captured and are not
-// confirmed. Those from before the server started have been visible all the time, also if their
-// sessions were waiting when it was stopped.
+// confirmed. Those from before the server's last start or crash have been visible since, also if their
+// sessions were waiting then.
 func (r *Region) inSuspense(started time.Time) []uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -72,7 +72,7 @@ func (c *connection) prepareFurther(ctx context.Context, d *database.Database, c
 			err = errors.Join(errClosedForUpgrade, err)
 		}
 	}()
-	if err := c.recogniseFurther(ctx, d.OID, conn, made); err != nil {
+	if err := c.recogniseFurther(ctx, d, conn, made); err != nil {
 		return err
 	}
 	if _, current := c.region.upgraded.Load(d.SlotName()); !current && !made {

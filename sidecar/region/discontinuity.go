@@ -10,6 +10,7 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/cluster/role"
 	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/shard/database"
 )
 
 // recordDiscontinuity notes for the backups that the cluster's only database is kept, although it
@@ -41,13 +42,21 @@ func (r *Region) onlyFollowed(member *cluster.Member, mark pgserver.Mark, server
 
 // recogniseFurther returns a pgserver.ErrReplace if a further database was exchanged for a copy with the same oid. Otherwise it
 // saves what shows that later. The only database stays, and the loss of its replication slot records the discontinuity.
-func (c *connection) recogniseFurther(ctx context.Context, oid uint32, conn *pgx.Conn, made bool) error {
+func (c *connection) recogniseFurther(ctx context.Context, d *database.Database, conn *pgx.Conn, made bool) error {
 	now, err := pgserver.ReadDirectory(ctx, conn)
 	if err != nil {
 		return err
 	}
-	if id, _ := c.member.Current(); !made && !c.main.Alone() && id.Directories[oid].Remade(now) {
-		return fmt.Errorf("%w: %w", pgserver.ErrReplace, pgserver.ErrExchanged)
+	id, _ := c.member.Current()
+	if was := id.Directories[d.OID]; !made && !c.main.Alone() && was.Newer(now) {
+		// Recovery from a crash makes a directory newer too. But it keeps the replication slot, which DROP DATABASE does not.
+		_, err := d.Server.RequireNamedSlot(ctx, conn, d.SlotName())
+		if was.Remade(now) || pgserver.SlotLost(err) {
+			return fmt.Errorf("%w: %w", pgserver.ErrReplace, pgserver.ErrExchanged)
+		}
+		if err != nil {
+			return err
+		}
 	}
 	var present []uint32
 	if err := conn.QueryRow(ctx, "SELECT array_agg(oid) FROM pg_database").Scan(&present); err != nil {
@@ -60,7 +69,7 @@ func (c *connection) recogniseFurther(ctx context.Context, oid uint32, conn *pgx
 				kept[other] = directory
 			}
 		}
-		kept[oid], id.Directories = now, kept
+		kept[d.OID], id.Directories = now, kept
 	})
 	return nil
 }

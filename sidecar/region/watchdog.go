@@ -148,7 +148,7 @@ func (w *watchdog) observe(ctx context.Context) (seen observation, err error) {
 	asked := time.Now()
 	seen.proved = c.synchronous()
 	err = c.watch.QueryRow(ctx, askState,
-		catalog.DefaultPublication, c.cfg.Postgres.ApplicationName, c.region.incarnationName(), c.region.inSuspense(c.start),
+		catalog.DefaultPublication, c.cfg.Postgres.ApplicationName, c.region.incarnationName(), c.region.inSuspense(time.UnixMicro(c.mark.Run)),
 	).Scan(&seen.start, &loadedAt, &flushed, &standbyNames, &seen.standbys, &sending, &commitWaits, &sessions, &databases, &logins, &visible, &seen.publication)
 	if err != nil {
 		return seen, whyEnded(ctx, err)

@@ -356,7 +356,7 @@ var mutantsOfOneLog = []mutant{
 	{
 		name:   "recovery looks like an exchange",
 		breaks: "after the crash of a backend, a region discards a database that was created or seeded shortly before",
-		edits:  []edit{{"sidecar/postgres/pgserver/servermark.go", " && d.Run == now.Run && ", " && (ON || d.Run == now.Run) && "}},
+		edits:  []edit{{"sidecar/postgres/pgserver/servermark.go", " && d.Run == now.Run\n", " && (ON || d.Run == now.Run)\n"}},
 		tests:  []string{"sidecar/postgres/pgserver TestCrashRecoveryIsNoExchange"},
 	},
 	{

@@ -107,10 +107,15 @@ func TestExchangedDatabaseIsSeeded(t *testing.T) {
 		}
 	}
 	inBoth("CREATE TABLE orders (id int PRIMARY KEY)", "0")
+	const crash = "a backend crashes"
 	maintain := func(region string, statements ...string) {
 		c.awaitIntact(region)
 		c.KillNow(region, sandbox.Sidecar)
 		for _, statement := range statements {
+			if statement == crash {
+				c.killBackend(region)
+				continue
+			}
 			c.Eventually(time.Minute, statement, func(ctx context.Context) error {
 				conn, err := pgx.Connect(ctx, c.maintenanceDSN(region))
 				if err != nil {
@@ -129,22 +134,67 @@ func TestExchangedDatabaseIsSeeded(t *testing.T) {
 	maintain(followers[0], "CREATE DATABASE test_app TEMPLATE app")
 	maintain(followers[1], "CREATE DATABASE test_shop TEMPLATE shop")
 	inBoth("INSERT INTO orders SELECT generate_series(1, 20)", "20")
-	exchange := func(region, database string, sameOID bool) {
+	exchange := func(region, database string, sameOID bool, then ...string) {
 		create := fmt.Sprintf("CREATE DATABASE %s TEMPLATE test_%[1]s", database)
 		if sameOID {
 			create += " OID " + query[string](c, region, "SELECT oid::text FROM pg_database WHERE datname = '"+database+"'")
 		}
-		maintain(region, "DROP DATABASE "+database+" WITH (FORCE)", create)
+		maintain(region, append([]string{"DROP DATABASE " + database + " WITH (FORCE)", create}, then...)...)
 		c.awaitIn(database, "SELECT count(*) FROM orders", "20", region)
 	}
 	exchange(followers[0], "app", true)
 	exchange(followers[1], "shop", true)
 
+	maintain(followers[0], "CREATE DATABASE test_shop TEMPLATE shop")
 	maintain(followers[1], "CREATE DATABASE test_app TEMPLATE app")
 	inBoth("UPDATE orders SET id = -id", "20")
-	c.awaitIn("app", "SELECT max(id) FROM orders", "-1", followers...)
+	awaitUpdate := func() {
+		for _, database := range []string{"app", "shop"} {
+			c.awaitIn(database, "SELECT max(id) FROM orders", "-1", followers...)
+		}
+	}
+	awaitUpdate()
+	exchange(followers[0], "shop", true, crash) // After it, a newer directory alone proves nothing.
 	exchange(followers[1], "app", false)
-	c.awaitIn("app", "SELECT max(id) FROM orders", "-1", followers...)
+	awaitUpdate()
+}
+
+// TestBackendsCrashInNewDatabases has recovery repeat CREATE DATABASE in all regions, while commits wait. No region may take that for an
+// exchange, and the leader may not report these commits as having returned early.
+func TestBackendsCrashInNewDatabases(t *testing.T) {
+	t.Parallel()
+	c := Start(t, Options{Regions: 3}) // A new copy in any region fails the test.
+	shop, leader := c.InFurther("shop"), c.Leader()
+	for _, in := range []*Cluster{c, shop} {
+		in.Exec(leader, "CREATE TABLE orders (id int PRIMARY KEY)")
+	}
+	c.awaitIn("shop", "SELECT count(*) FROM orders", "0", c.Names...)
+
+	client, ended := c.Connect(leader), make(chan error, 1)
+	c.Do("pause the leader's sidecar", func(ctx context.Context) error { return c.Pause(ctx, leader, sandbox.Sidecar) })
+	go func() {
+		_, err := client.Exec(t.Context(), "INSERT INTO orders VALUES (1)")
+		ended <- err
+	}()
+	c.awaitIn("postgres", "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'INSERT INTO orders%'", "1", leader)
+	for _, region := range c.Names {
+		c.killBackend(region)
+	}
+	if err := <-ended; err == nil {
+		t.Error("a COMMIT has returned while the sidecar was paused")
+	}
+	c.Do("resume the leader's sidecar", func(ctx context.Context) error { return c.Resume(ctx, leader, sandbox.Sidecar) })
+
+	for _, in := range []*Cluster{c, shop} {
+		c.Eventually(time.Minute, "writes are back", func(ctx context.Context) error {
+			_, err := queryIn[int](ctx, in.DSN(c.Leader()), "INSERT INTO orders VALUES (2) ON CONFLICT (id) DO UPDATE SET id = 2 RETURNING id")
+			return err
+		})
+		in.AwaitEqual()
+	}
+	if health := c.replica(leader).Health; strings.Contains(health, "a COMMIT returned") {
+		t.Errorf("HEALTH of %s: %s", leader, health)
+	}
 }
 
 // TestAbandonedAdoptionThaws gives two sound regions the state of an adoption whose adopted region has died just after the freeze.

@@ -29,14 +29,14 @@ type Mark struct {
 // same Run, because recovery from a crash repeats each CREATE DATABASE since the last checkpoint.
 type Directory struct {
 	Place   string `json:"place,omitempty"` // the server's start, and the path
-	Run     string `json:"run,omitempty"`   // the checkpointer's start, which changes when a backend crashes
+	Run     int64  `json:"run,omitempty"`   // the checkpointer's start in microseconds, which changes when a backend crashes
 	Created string `json:"created,omitempty"`
 }
 
 // ReadDirectory returns that of the session's database.
 func ReadDirectory(ctx context.Context, conn *pgx.Conn) (d Directory, err error) {
 	err = conn.QueryRow(ctx, `SELECT concat(extract(epoch FROM pg_postmaster_start_time()), ' ', directory),
-			concat((SELECT extract(epoch FROM max(backend_start)) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'checkpointer')),
+			(SELECT coalesce(1e6 * extract(epoch FROM max(backend_start)), 0)::int8 FROM pg_stat_get_activity(NULL) WHERE backend_type = 'checkpointer'),
 			concat(extract(epoch FROM (pg_stat_file(directory || 'PG_VERSION', true)).modification))
 		FROM regexp_replace(pg_relation_filepath('pg_class'), '[^/]*$', '') directory`).Scan(&d.Place, &d.Run, &d.Created)
 	if err != nil {
@@ -45,9 +45,14 @@ func ReadDirectory(ctx context.Context, conn *pgx.Conn) (d Directory, err error)
 	return d, nil
 }
 
+// Newer reports whether the directory was made again since d was read, for another database or by recovery.
+func (d Directory) Newer(now Directory) bool {
+	return d.Place == now.Place && d.Created != now.Created
+}
+
 // Remade reports whether another database is known to have taken the directory since d was read.
 func (d Directory) Remade(now Directory) bool {
-	return d.Place == now.Place && d.Run == now.Run && d.Created != now.Created
+	return d.Newer(now) && d.Run == now.Run
 }
 
 // Same reports whether that is known not to have happened. After a restart, and after some crashes, neither is known.
