@@ -164,10 +164,13 @@ func testKeptTermination(t *testing.T, s *keptScene) {
 		return client
 	}
 	const all = "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename = 'client'"
-	client := open()
+	client, begun := open(), time.Now()
 	postgrestest.Exec(t, s.admin, all)
 	s.awaitSessions(func(one *session) bool { return one.flow.Lost() })
 	s.awaitSessions(func(*session) bool { return false }) // The gateway asks the region, and gives up.
+	if time.Since(begun) >= s.gateways[s.follower()].router.LeaderWait {
+		t.Error("a session that was terminated has waited for another leader")
+	}
 	s.failOver(false)
 	if got, _ := client.answer(); len(got) != 1 || got[0] != "FATAL 57P01 terminating connection due to administrator command" {
 		t.Errorf("a session that was terminated gets %q", got)
