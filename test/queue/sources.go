@@ -100,7 +100,7 @@ func output(program string, args ...string) ([]byte, error) {
 	cmd.Stderr = &complaints
 	out, err := cmd.Output()
 	if err != nil {
-		return nil, fmt.Errorf("%s %s: %w: %s", program, args[0], err, bytes.TrimSpace(complaints.Bytes()))
+		return nil, fmt.Errorf("%s %s: %v: %s", program, args[0], err, bytes.TrimSpace(complaints.Bytes()))
 	}
 	return out, nil
 }

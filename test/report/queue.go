@@ -70,7 +70,10 @@ func runQueue(out io.Writer, args []string) error {
 		return fmt.Errorf("interrupted: %d jobs have not started", len(left))
 	}
 	printCosts(out, outcomes)
-	err = writeLeftOut(filepath.Join(*results, "queue.json"), left)
+	if len(left) > 0 {
+		fmt.Fprintf(out, "%s %d jobs%s; report summary names their tests\n", notRun, len(left), noTime)
+	}
+	err = writeMissing(filepath.Join(*results, "queue.json"), left, outcomes)
 	if *record {
 		err = errors.Join(err, recordDurations(durations, outcomes))
 	}
@@ -82,23 +85,40 @@ func runQueue(out io.Writer, args []string) error {
 	return err
 }
 
-// writeLeftOut writes the events of skipped tests for the jobs that have not started, so that the summary names and counts them.
-func writeLeftOut(path string, left []queue.Job) error {
-	var events bytes.Buffer
-	encoder := json.NewEncoder(&events)
+// writeMissing writes the events that no test program has written, so that the summary names and counts all tests. Those of a job
+// that has not started are skipped. Those that a failed job has not ended have failed, as when their package does not compile.
+func writeMissing(path string, left []queue.Job, outcomes []outcome) error {
+	var missing []event
 	for _, job := range left {
-		pkg, tests := queue.ImportPath(job.Package), job.Tests
-		if job.Package == "" {
-			pkg, tests = "", []string{job.String()}
+		for _, e := range eventsOf(job, "skip") {
+			missing = append(missing, event{Action: "output", Package: e.Package, Test: e.Test, Output: notRun + noTime}, e)
 		}
-		for _, test := range tests {
-			reason := event{Action: "output", Package: pkg, Test: test, Output: notRun + noTime}
-			if err := errors.Join(encoder.Encode(reason), encoder.Encode(event{Action: "skip", Package: pkg, Test: test})); err != nil {
-				return err
+	}
+	for _, o := range outcomes {
+		for _, e := range eventsOf(o.job, "fail") {
+			if _, ended := o.tests[e.Test]; o.err != nil && !ended {
+				missing = append(missing, e)
 			}
 		}
 	}
-	return os.WriteFile(path, events.Bytes(), 0o644)
+	var text bytes.Buffer
+	for _, e := range missing {
+		if err := json.NewEncoder(&text).Encode(e); err != nil {
+			return err
+		}
+	}
+	return os.WriteFile(path, text.Bytes(), 0o644)
+}
+
+// eventsOf returns an event for each test of a job. A command counts as one test.
+func eventsOf(job queue.Job, action string) (events []event) {
+	if job.Package == "" {
+		return []event{{Action: action, Test: job.String()}}
+	}
+	for _, test := range job.Tests {
+		events = append(events, event{Action: action, Package: queue.ImportPath(job.Package), Test: test})
+	}
+	return events
 }
 
 func plan(texts []string, durations queue.Durations, since string) ([]queue.Job, error) {

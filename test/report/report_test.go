@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"quorate/test/queue"
 )
@@ -85,17 +86,23 @@ func TestSummary(t *testing.T) {
 	}
 }
 
-func TestSummaryNamesWhatAQueueLeftOut(t *testing.T) {
+func TestSummaryNamesWhatAQueueHasNotRun(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "queue.json")
 	left := []queue.Job{{Package: "./snapshot", Tests: []string{"TestA", "TestB"}}, {Suite: queue.Suite{Command: []string{"make", "step-raft"}}}}
-	if err := writeLeftOut(file, left); err != nil {
+	outcomes := []outcome{
+		{job: queue.Job{Package: "./tick", Tests: []string{"TestEnded", "TestLost"}}, err: errors.New("killed"), tests: map[string]time.Duration{"TestEnded": 0}},
+		{job: queue.Job{Suite: queue.Suite{Command: []string{"true"}}}},
+	}
+	if err := writeMissing(file, left, outcomes); err != nil {
 		t.Fatal(err)
 	}
-	const want = `the slowest of 0 tests:
+	const want = `the slowest of 1 tests:
+     0.0s  quorate/tick TestLost
 NOT RUN quorate/snapshot TestA (queue): the time limit was reached
 NOT RUN quorate/snapshot TestB (queue): the time limit was reached
 NOT RUN make step-raft (queue): the time limit was reached
-0 passed, 0 failed, 3 skipped; the time limit has left out 3
+FAILED quorate/tick TestLost (queue)
+0 passed, 1 failed, 3 skipped; the time limit has left out 3
 `
 	var out strings.Builder
 	if err := summarize(&out, []string{file}, true); err != nil || out.String() != want {
