@@ -127,7 +127,8 @@ func seedWithWaiterThenDepose(t *testing.T, c *Cluster) {
 	})
 	// Later in the WAL, and visible before: an ordinary snapshot holds it.
 	c.Exec(leader, "SET synchronous_commit = local", "INSERT INTO imaged VALUES (-2)")
-	asked := c.logged(seeded, "loading an image from region "+leader)
+	const sending = "sending an image to another region"
+	asked, sent := c.logged(seeded, "loading an image from region "+leader), c.logged(leader, sending)
 	c.StartAgain(seeded)
 	c.Eventually(30*time.Second, seeded+" asks "+leader+" for an image", func(context.Context) error {
 		if c.logged(seeded, "loading an image from region "+leader) == asked {
@@ -144,6 +145,10 @@ func seedWithWaiterThenDepose(t *testing.T, c *Cluster) {
 		case err := <-ended:
 			t.Fatalf("COMMIT ended (%v) while the leader was cut off from a quorum", err)
 		case <-time.After(50 * time.Millisecond):
+		}
+		// A slow machine would not have loaded the image before the partition heals.
+		if c.logged(leader, sending) > sent {
+			t.Fatalf("%s sends an image while it holds rows that are not chosen", leader)
 		}
 		if r := c.Region(seeded); r.State == "following" || r.State == "leading" {
 			if n := query[int](c, seeded, "SELECT count(*)::int FROM imaged WHERE id < 0"); n != 0 {
