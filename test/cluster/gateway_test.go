@@ -91,7 +91,8 @@ func TestTransfersArePauses(t *testing.T) {
 	load := pgbench("--client="+strconv.Itoa(clients), "--jobs=2", "--time=3600", "--rate=60", "--protocol=prepared", "--no-vacuum", "--log")
 	var out strings.Builder
 	load.Stdout, load.Stderr = &out, &out
-	load.Cancel = func() error { return load.Process.Signal(syscall.SIGINT) }
+	// Not SIGINT, which the jobs that a shell script starts in the background ignore.
+	load.Cancel = func() error { return load.Process.Signal(syscall.SIGTERM) }
 	if err := load.Start(); err != nil {
 		t.Fatal(err)
 	}
