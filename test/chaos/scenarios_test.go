@@ -393,9 +393,6 @@ func nextvalOnlyFailover(t *testing.T, r *run) {
 		r.KillNow(lead, sandbox.Both)
 		close(stop)
 		drawing.Wait()
-		if cutOff {
-			r.Do("heal", func(ctx context.Context) error { return r.Heal(ctx, lead) })
-		}
 		next := r.Leader(r.without(lead)...)
 		r.Eventually(time.Minute, "a value of the next leader", func(context.Context) (err error) {
 			lowest, _, err = draw(next, round)
@@ -403,6 +400,10 @@ func nextvalOnlyFailover(t *testing.T, r *run) {
 		})
 		if lowest <= highest {
 			r.violate("%s hands out %d, and %s had handed out values up to %d and acknowledged them", next, lowest, lead, highest)
+		}
+		// Not before the election: the links would deliver what they have held back, and with it the mark for the leap.
+		if cutOff {
+			r.Do("heal", func(ctx context.Context) error { return r.Heal(ctx, lead) })
 		}
 		r.StartAgain(lead)
 		r.AwaitEqual()

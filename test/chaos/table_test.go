@@ -84,7 +84,7 @@ var mutantsOfOneLog = []mutant{
 			{"sidecar/shard/shardlog/replaying.go", "\tcfg.Marks, cfg.Stored = sequence.Apply, sequence.NoteStored\n",
 				"\tcfg.Marks, cfg.Stored = sequence.Apply, sequence.NoteStored\n\tif ON {\n\t\tcfg.Marks, cfg.Stored = func(context.Context, *pgx.Conn, []entry.Mark) error { return nil }, nil\n\t}\n"},
 		},
-		faults: "kill both",
+		faults: "transfer", // a leader that was killed may lead again, with its own sequences
 	},
 	{
 		name:   "a high mark covers while it is lowered",
