@@ -3,12 +3,14 @@ package chaos
 import (
 	"cmp"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -179,12 +181,26 @@ func withinForMutants() time.Duration {
 	return d
 }
 
-// removeKeptLogs removes the directories that the output of a failed test names.
+// removeKeptLogs removes the directories that the output of a failed test names. Most are in memory, which the clusters of
+// some dozen mutants would fill.
 func removeKeptLogs(output string) {
 	for _, m := range kept.FindAllStringSubmatch(output, -1) {
-		if dir := m[1] + m[2]; strings.HasPrefix(dir, "/tmp/quorate-cluster-") || strings.HasPrefix(dir, "/tmp/quorate-upgrade-") {
+		dir := m[1] + m[2]
+		if name := filepath.Base(dir); strings.HasPrefix(name, "quorate-cluster-") || strings.HasPrefix(name, "quorate-upgrade-") {
 			os.RemoveAll(dir)
 		}
+	}
+}
+
+func TestKeptLogsAreRemovedWhereverTheyAre(t *testing.T) {
+	parent := t.TempDir()
+	ours, other := filepath.Join(parent, "quorate-cluster-1"), filepath.Join(parent, "other")
+	if err := errors.Join(os.Mkdir(ours, 0o700), os.Mkdir(other, 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	removeKeptLogs("logs are kept in " + ours + "\nlogs are kept in " + other + "\n")
+	if left, err := filepath.Glob(filepath.Join(parent, "*")); err != nil || !slices.Equal(left, []string{other}) {
+		t.Errorf("%v are left, and only %s should be: %v", left, other, err)
 	}
 }
 
