@@ -202,7 +202,9 @@ func TestClustersShareAStore(t *testing.T) {
 	f.image(3)
 	f.log(0, 9)
 	before := must(f.store.List(t.Context(), clusterID))
-	staging := &fixture{Archive: New(f.store, "00000000000000bb", f.keys), t: t}
+	// Its images are the newer ones, so the other cluster's would be due to expire.
+	staging := &fixture{Archive: New(f.store, "00000000000000bb", f.keys), t: t, clock: f.clock}
+	staging.now = func() time.Time { return staging.clock }
 	staging.log(0, 2)
 	staging.image(1)
 	staging.image(2)
