@@ -193,9 +193,16 @@ var mutantsOfShards = []mutant{
 		breaks: "an image claims commits that its source made after the snapshot, in a shard that it had not taken up again",
 		edits: []edit{
 			{"sidecar/cluster/placement/marks.go", "\treturn slices.Equal(led, d.Tenures()) &&", "\treturn ON || slices.Equal(led, d.Tenures()) &&"},
-			// Time for the export to begin, and for commits behind its snapshot.
+			// Time for the export to begin, and, once the shard has resumed, for commits behind its snapshot.
 			{"sidecar/shard/roles.go", "\t// An earlier session may have proposed commits", "\tif ON && !se.shard.IsMain() {\n\t\ttime.Sleep(15 * time.Second)\n\t}\n\t// An earlier session may have proposed commits"},
-			{"sidecar/region/export.go", "\tnudged := make(chan error, 1)\n", "\tif ON {\n\t\ttime.Sleep(2 * time.Second)\n\t}\n\tnudged := make(chan error, 1)\n"},
+			{"sidecar/region/export.go", "\tnudged := make(chan error, 1)\n", `	if ON {
+		_ = c.mu.Await(slotCtx, func() bool {
+			return !slices.ContainsFunc(followed, func(s *shard.Shard) bool { return !s.Settled() && s.Proposing().IsZero() })
+		})
+		time.Sleep(2 * time.Second)
+	}
+	nudged := make(chan error, 1)
+`},
 		},
 		tests: []string{"test/cluster TestImageOfResumingLeader"},
 	},
