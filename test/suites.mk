@@ -82,7 +82,7 @@ step-cached-units:
 	@$(STEP) go test -json -short -timeout 5m ./...
 
 test: versions build ## units, single servers and four clusters, within five minutes
-	+@$(call steps,-j1 step-short-units step-whole-units step-sources step-mutants-fit step-one-server step-core,totals)
+	+@$(call steps,-j1 step-short-units step-whole-units step-one-server step-core,totals)
 
 # The changes since this commit, and those that are not committed, choose the tests of make test-changed. A queue runs their tests first.
 SINCE ?= HEAD~5
@@ -92,16 +92,18 @@ test-changed: versions build ## the tests that the changes since the commit SINC
 step-changed:
 	@test/changed.sh $(RESULTS) '$(SINCE)'
 
+# Four packages at once, so that the compiler has work while a test waits for a timer or a disk.
 step-short-units:
-	@$(CACHED_TEST) -timeout 5m -short -skip '$(SLOW_UNITS)' $(filter-out $(NO_UNITS) $(MUTANTS),$(SHORT_UNITS))
+	@$(CACHED_TEST) -p 4 -timeout 5m -short -skip '$(SLOW_UNITS)' $(filter-out $(NO_UNITS) $(MUTANTS),$(SHORT_UNITS))
 step-whole-units:
-	@$(CACHED_TEST) -timeout 5m $(filter-out ./test/%,$(WHOLE_UNITS))
+	@$(CACHED_TEST) -p 4 -timeout 5m $(filter-out ./test/%,$(WHOLE_UNITS))
 step-sources:
 	@$(GO_TEST) -timeout 5m $(filter ./test/%,$(WHOLE_UNITS))
 step-mutants-fit:
 	@$(GO_TEST) -timeout 5m -short $(MUTANTS)
+# The gateway's tests take longest and leave a processor idle, which the checks of the sources use.
 step-one-server:
-	@$(MAKE) --no-print-directory -j2 step-whole-servers step-samples
+	@$(MAKE) --no-print-directory -j2 step-whole-servers step-samples step-sources step-mutants-fit
 step-samples:
 	@$(WORN) $(GO_TEST) -timeout 10m -p 1 -run '^Test($(CATALOG_SAMPLE)|$(REPLAY_SAMPLE))$$' $(SAMPLED)
 	@$(call have_run,$(CATALOG_SAMPLE)|$(REPLAY_SAMPLE))
