@@ -100,6 +100,7 @@ func output(program string, args ...string) ([]byte, error) {
 	cmd.Stderr = &complaints
 	out, err := cmd.Output()
 	if err != nil {
+		// Not wrapped: the program report passes on the code of an exec.ExitError, and prints nothing.
 		return nil, fmt.Errorf("%s %s: %v: %s", program, args[0], err, bytes.TrimSpace(complaints.Bytes()))
 	}
 	return out, nil
