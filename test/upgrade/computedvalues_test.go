@@ -45,7 +45,7 @@ func TestComputedValuesAreMendedBeforeTheUpgrade(t *testing.T) {
 	r := found(ctx, t, old, "--backup")
 	released := r.commandsOf(ctx, old)
 	leader, followers := r.Leader(), r.Others(r.Leader())
-	r.levels(leader, newestLevel)
+	r.levels(leader, catalog.LevelDatabaseSlots)
 	r.exec(computations...)
 	var want string
 	if err := r.Connect(leader).QueryRow(ctx, computedSQL).Scan(&want); err != nil {

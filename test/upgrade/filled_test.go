@@ -17,7 +17,7 @@ import (
 // upgraded region by region, beside large transactions. In every mix of old and new, all of them can be changed, and
 // the regions are equal afterwards.
 func TestUpgradeOfAFilledCluster(t *testing.T) {
-	for _, commit := range []string{releasedWithShards, releasedWithRecord, releasedWithTags, releasedWithStalls, releasedWithPieces, releasedNewest} {
+	for _, commit := range []string{releasedWithShards, releasedWithRecord, releasedWithTags, releasedWithStalls, releasedWithPieces, releasedComputing, releasedNewest} {
 		t.Run(commit[:7], func(t *testing.T) { upgradeFilledCluster(t, commit) })
 	}
 }

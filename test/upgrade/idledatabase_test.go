@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"quorate/replication/catalog"
 	"quorate/sidecar/status/admin"
 	"quorate/test/cluster"
 	"quorate/test/skip"
@@ -25,7 +26,7 @@ func TestUpgradeAfterAnImpossibleTransactionID(t *testing.T) {
 	defer cancel()
 	r := found(ctx, t, old)
 	leader := r.Leader()
-	r.levels(leader, newestLevel)
+	r.levels(leader, catalog.LevelDatabaseSlots)
 	idle := r.InFurther("archive")
 	idle.Exec(leader, "CREATE TABLE notes (id int PRIMARY KEY)")
 	idle.AwaitEqual()

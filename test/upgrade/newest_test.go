@@ -15,6 +15,8 @@ import (
 // image of the released programs is restored with the log of both versions.
 func TestUpgradeOfTheNewestRelease(t *testing.T) { upgradeWithSubscriber(t, releasedNewest) }
 
+func TestUpgradeOfTheReleaseThatComputes(t *testing.T) { upgradeWithSubscriber(t, releasedComputing) }
+
 func TestUpgradeOfTheReleaseWithPieces(t *testing.T) { upgradeWithSubscriber(t, releasedWithPieces) }
 
 // The same from the two releases before, whose log level rises when the last region is upgraded.

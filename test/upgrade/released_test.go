@@ -24,13 +24,14 @@ const (
 	releasedWithStalls = "d8c398283adc6fd1ab18a45dd4c7d15eb38aa947" // log level 11; its leader steps down at a stall
 	releasedWithPieces = "80454dea1e05024ab2877f5461a518e650cc9003" // log level 12; it can lose values of a large transaction
 	releasedComputing  = "d961a1f48864fc5f7d1c59c0995c4585dba7ad69" // log level 13; its followers compute values that may differ from the leader's
-	releasedNewest     = releasedComputing
+	releasedWithValues = "d856a3c87b45e71254b657b94634b3ea824882bb" // log level 14; its gateways admit by the password alone
+	releasedNewest     = releasedWithValues
 )
 
 // The formats of releasedNewest. This tree has the same or newer ones.
 const (
-	newestSchema = 17
-	newestLevel  = 13
+	newestSchema = 18
+	newestLevel  = 14
 )
 
 var allReleases = flag.Bool("upgrade.release", false, "upgrade from all released commits, not only from the first and the newest")
