@@ -60,8 +60,11 @@ const LevelClosedDatabases = 13
 // in rewritten tables, in new columns and in stored generated columns.
 const LevelValues = 14
 
+// LevelAdmission is the log level from which on every region can admit clients by their own lines of pg_hba.conf.
+const LevelAdmission = 15
+
 // LevelMax is the highest log level that this binary can read, and what its region reports.
-const LevelMax = LevelValues
+const LevelMax = LevelAdmission
 
 // LevelAmong returns the level of a log whose members can all read the level given. Levels that
 // only shards need are left out without them, so that a version which knows none can still join.

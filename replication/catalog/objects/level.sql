@@ -18,7 +18,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT m.version, (SELECT v.objects FROM quorate.version v ORDER BY v.version DESC LIMIT 1)
       FROM (VALUES (10, /* catalog.LevelSameServer */), (11, /* catalog.LevelRecords */), (12, /* catalog.LevelChangedRoles */),
                    (13, /* catalog.LevelGateways */), (14, /* catalog.LevelTags */), (15, /* catalog.LevelUnfinished */),
-                   (16, /* catalog.LevelPieces */), (17, /* catalog.LevelDatabaseSlots */), (18, /* catalog.LevelValues */)) m (version, level)
+                   (16, /* catalog.LevelPieces */), (17, /* catalog.LevelDatabaseSlots */), (18, /* catalog.LevelValues */),
+                   (19, /* catalog.LevelAdmission */)) m (version, level)
       JOIN quorate.level l ON l.level >= m.level
     ON CONFLICT DO NOTHING
 $$;

@@ -1,0 +1,1 @@
+-- Version 19 stores nothing. It is to log level 15 what version 10 is to level 6.
