@@ -74,11 +74,24 @@ func (s *Shard) ownLag(standsStill bool, now time.Time) time.Duration {
 	return max(s.role.catchUp.Lag(now, uint64(learned-min(learned, applied)), s.view.chosenAt.lag(applied, learned, now)), s.unreceived(learned))
 }
 
+// caughtUp reports whether a database with this lag is good for reads. Under steady writes some chosen entry
+// is nearly always waiting, even in the leader, so it cannot be asked to have applied them all.
+func caughtUp(lag time.Duration) bool { return lag <= admin.CaughtUpWithin }
+
+// electionWithin is how long a region can be without a leader during an ordinary election.
+func electionWithin(lease time.Duration) time.Duration { return max(2*lease, leaderWithin) }
+
+// electing reports whether the region has lost its leader so recently that an ordinary election explains it.
+// A sidecar that has just started may never have known one, so that does not count.
+func electing(st paxosgroup.Status, now paxosgroup.Instant, uptime, lease time.Duration) bool {
+	return st.LeaderLastKnown != 0 && now.Sub(st.LeaderLastKnown) <= electionWithin(lease) && uptime > electionWithin(lease)
+}
+
 // leaderlessLag returns the age of the oldest commit that a region without a leader may lack. Such a region cannot tell an
 // idle cluster from one that goes on without it, so it must not report that it lacks nothing. An ordinary election
 // takes little more than a lease, and does not count.
 func leaderlessLag(st paxosgroup.Status, now paxosgroup.Instant, lease time.Duration) time.Duration {
-	if since := now.Sub(st.LeaderLastKnown); st.LeaderLastKnown != 0 && since > max(2*lease, leaderWithin) {
+	if since := now.Sub(st.LeaderLastKnown); st.LeaderLastKnown != 0 && since > electionWithin(lease) {
 		return since
 	}
 	return 0

@@ -26,6 +26,36 @@ func TestLagWithoutALeader(t *testing.T) {
 	}
 }
 
+func TestElecting(t *testing.T) {
+	const lease, now = 1500 * time.Millisecond, paxosgroup.Instant(time.Hour)
+	for _, tc := range []struct {
+		name      string
+		lastKnown paxosgroup.Instant
+		uptime    time.Duration
+		want      bool
+	}{
+		{"a leader is known", 0, time.Hour, false},
+		{"an ordinary election", now.Add(-2 * time.Second), time.Hour, true},
+		{"cut off", now.Add(-4 * time.Second), time.Hour, false},
+		{"no leader since the start", now.Add(-2 * time.Second), 2 * time.Second, false},
+	} {
+		if got := electing(paxosgroup.Status{LeaderLastKnown: tc.lastKnown}, now, tc.uptime, lease); got != tc.want {
+			t.Errorf("%s: got %v", tc.name, got)
+		}
+	}
+}
+
+func TestCaughtUpBesideWriters(t *testing.T) {
+	var chosen slotTimes
+	start := time.Now()
+	chosen.add(10, start)
+	for waited, want := range map[time.Duration]bool{20 * time.Millisecond: true, 5 * time.Second: true, 6 * time.Second: false} {
+		if got := caughtUp(chosen.lag(9, 10, start.Add(waited))); got != want {
+			t.Errorf("an entry has waited for %v: caught up is %v", waited, got)
+		}
+	}
+}
+
 // A region that has been down for an hour must not be called as old as the process.
 func TestOldSlotsKeepTheirAge(t *testing.T) {
 	const slots = 200_000 // one a second

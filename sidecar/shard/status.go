@@ -52,7 +52,7 @@ func (s *Shard) Assess() (admin.RegionStatus, *health.Report) {
 	r.Lag = s.ownLag(r.StandsStill, time.Now())
 	r.Drained = s.cfg.Record().Drained(s.cfg.Region)
 	r.LagSlots = uint64(st.Chosen - min(st.Chosen, s.role.applied))
-	r.CaughtUp = s.role.applied >= st.Chosen && s.readable()
+	r.CaughtUp = caughtUp(r.Lag) && s.readable()
 	if s.onlyLog() { // there is nothing to apply
 		r.Applied, r.Lag, r.LagSlots, r.CaughtUp = 0, 0, 0, st.Leader != 0
 	}
@@ -86,6 +86,7 @@ func (s *Shard) Assess() (admin.RegionStatus, *health.Report) {
 			r.Leader = m.Region
 		}
 	}
+	r.Electing = electing(st, now, time.Since(s.set.begun), s.cfg.Current().Consensus.LeaseDuration)
 	if s.cfg.Own().IsGateway() && r.Kind == config.KindLearner {
 		r.Kind, r.Role = config.KindGateway, admin.RoleGateway
 	}

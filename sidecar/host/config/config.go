@@ -138,7 +138,7 @@ type Listen struct {
 	Peer string `yaml:"peer"`
 	// Admin is the address for paxosctl, load balancers and Prometheus.
 	Admin string `yaml:"admin"`
-	// Probes is an address for /healthz, /readyz, /leader and /metrics without TLS, for
+	// Probes is an address for /healthz, /readyz, /gateway, /leader and /metrics without TLS, for
 	// load balancers and Prometheus if listen.admin requires certificates. Empty: none.
 	Probes string `yaml:"probes,omitempty"`
 	// Postgres is an address for applications, with PostgreSQL's protocol: its sessions

@@ -103,7 +103,7 @@ type RegionStatus struct {
 	Applied     paxosgroup.Slot        `json:"applied"`
 	LagSlots    uint64                 `json:"lag_slots"` // counted from the highest slot known to be chosen in any region
 	Lag         time.Duration          `json:"-"`
-	CaughtUp    bool                   `json:"caught_up"` // has applied everything that was chosen a moment ago
+	CaughtUp    bool                   `json:"caught_up"` // its database is open, and Lag is at most CaughtUpWithin
 	Healthy     bool                   `json:"healthy"`
 	Health      string                 `json:"health"`       // "ok", or what is wrong and how to fix it
 	Problems    health.Kinds           `json:"health_codes"` // the kinds of what Health tells
@@ -123,6 +123,7 @@ type RegionStatus struct {
 	StandsStill bool                   `json:"-"`                      // its replay waits for a lock or runs one long command
 	Liveness    liveness.State         `json:"-"`                      // how promptly it proves what clients need
 	Drained     bool                   `json:"-"`                      // known of this region only
+	Electing    bool                   `json:"-"`                      // it knows no leader, for no longer than an election takes; known of this region only
 	Unapplied   string                 `json:"unapplied,omitempty"`    // the last entry that replay could not apply there, and how that was resolved; empty: none recently
 	Standing    string                 `json:"standing,omitempty"`     // a Standing constant; empty: it takes part, or is only down
 	SilentSince time.Time              `json:"silent_since,omitzero"`  // when the region whose view this is first missed its answer
@@ -130,6 +131,9 @@ type RegionStatus struct {
 	Comparison  Comparison             `json:"comparison,omitzero"`    // of all regions, as this one last heard
 	Databases   []string               `json:"-"`                      // that it replicates, the first one first
 }
+
+// CaughtUpWithin is the lag up to which a region counts as caught up, and answers /readyz with 200.
+const CaughtUpWithin = 5 * time.Second
 
 // RegionJSON is a RegionStatus as operators read it: with ballot and incarnation as the
 // logs print them.

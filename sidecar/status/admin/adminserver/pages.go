@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
 )
 
 // page is the answer to GET /status. Its field names are stable.
@@ -76,6 +77,12 @@ func newPages(cfg Config) http.Handler {
 		}
 		answer(w, works && !o.Drained, fmt.Sprintf("%s, applied %d of %d chosen: %s", o.State, o.Applied, o.Chosen, o.Health))
 	})
+	mux.HandleFunc("GET /gateway", func(w http.ResponseWriter, r *http.Request) {
+		if o, _, ok := own(w, r); ok {
+			yes, text := takesClients(o, cfg.Backend.Gateway())
+			answer(w, yes, text)
+		}
+	})
 	mux.HandleFunc("GET /leader", func(w http.ResponseWriter, r *http.Request) {
 		shard := admin.MainShard
 		if q := r.URL.Query(); q.Has("shard") { // an empty one is a mistake, and not main
@@ -109,6 +116,14 @@ func newPages(cfg Config) http.Handler {
 		}
 		answer(w, true, strconv.FormatUint(uint64(slot), 10))
 	})
+	// HAProxy's "option httpchk PATH" asks with OPTIONS.
+	for _, path := range probePaths {
+		mux.HandleFunc("OPTIONS "+path, func(w http.ResponseWriter, r *http.Request) {
+			get := r.Clone(r.Context())
+			get.Method = http.MethodGet
+			mux.ServeHTTP(w, get)
+		})
+	}
 	mux.Handle("GET /metrics", promhttp.HandlerFor(cfg.Gatherer, promhttp.HandlerOpts{}))
 	if cfg.Console != nil {
 		mux.Handle("GET "+admin.ConsolePath, cfg.Console)
@@ -117,12 +132,33 @@ func newPages(cfg Config) http.Handler {
 	return mux
 }
 
+// takesClients reports whether a load balancer should send clients to the member's listen.postgres, and why.
+// The member's own database does not matter, because its sessions go to the leader. Neither does an election:
+// the gateway holds new clients meanwhile, and a balancer that took all gateways out would turn them away.
+func takesClients(own admin.RegionStatus, gateway admin.GatewayInfo) (bool, string) {
+	switch {
+	case gateway.Address == "":
+		return false, "listen.postgres is not set"
+	case own.Drained:
+		return false, "the region is drained"
+	case own.Electing:
+		return true, "clients wait for the election"
+	case own.Leader == "" || own.Problems.Has(health.NoLeader):
+		return false, own.Health
+	}
+	return true, "clients go to " + own.Leader
+}
+
+// probePaths are the pages that answer a load balancer with 200 or 503.
+var probePaths = []string{"/healthz", "/readyz", "/gateway", "/leader"}
+
 // probesOf returns the pages that are served without TLS where the others need it.
 func probesOf(pages http.Handler) http.Handler {
 	mux := http.NewServeMux()
-	for _, path := range []string{"/healthz", "/readyz", "/leader", "/metrics"} {
-		mux.Handle("GET "+path, pages)
+	for _, path := range probePaths {
+		mux.Handle(path, pages)
 	}
+	mux.Handle("GET /metrics", pages)
 	return mux
 }
 

@@ -24,6 +24,7 @@ import (
 	"quorate/sidecar/status/admin/adminpb"
 	"quorate/sidecar/status/admin/adminserver"
 	"quorate/sidecar/status/admin/admintest"
+	"quorate/sidecar/status/health"
 )
 
 func connect(t *testing.T, r *admintest.Region) adminpb.AdminClient {
@@ -317,6 +318,37 @@ func TestGatewayIsReadyIfItKnowsALeader(t *testing.T) {
 		})
 		if code, body := get(t, c.Region("g"), "/readyz"); code != tc.want {
 			t.Errorf("%+v: got %d %q", tc, code, body)
+		}
+	}
+}
+
+func TestGatewayProbe(t *testing.T) {
+	for _, tc := range []struct {
+		name   string
+		change func(*admin.RegionStatus)
+		want   int
+	}{
+		{"a follower", func(*admin.RegionStatus) {}, 200},
+		{"its own database is down", func(s *admin.RegionStatus) { s.State, s.Healthy, s.CaughtUp = admin.StateStopped, false, false }, 200},
+		{"an election", func(s *admin.RegionStatus) { s.Leader, s.Electing = "", true }, 200},
+		{"cut off", func(s *admin.RegionStatus) { s.Leader = "" }, 503},
+		{"a leader without a quorum", func(s *admin.RegionStatus) { s.Leader, s.Problems = "r2", health.Kinds{health.NoLeader} }, 503},
+		{"drained during an election", func(s *admin.RegionStatus) { s.Drained, s.Electing = true, true }, 503},
+	} {
+		c := admintest.Start(t, "r1", "r2")
+		c.Change("r2", tc.change)
+		for _, method := range []string{http.MethodGet, http.MethodHead, http.MethodOptions} {
+			request, err := http.NewRequestWithContext(t.Context(), method, "http://"+c.Region("r2").Address+"/gateway", nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			response, err := http.DefaultClient.Do(request)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if response.Body.Close(); response.StatusCode != tc.want {
+				t.Errorf("%s, %s: got %s, want %d", tc.name, method, response.Status, tc.want)
+			}
 		}
 	}
 }
