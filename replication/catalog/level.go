@@ -63,6 +63,12 @@ const LevelValues = 14
 // LevelAdmission is the log level from which on every region can admit clients by their own lines of pg_hba.conf.
 const LevelAdmission = 15
 
+// LevelFoundedAt is the log level from which on all members of a new cluster store the level at which it was created.
+const LevelFoundedAt = 15
+
+// LevelConnectionErrors is the log level at which a new cluster has gateway.failover_error = connection by default.
+const LevelConnectionErrors = 15
+
 // LevelMax is the highest log level that this binary can read, and what its region reports.
 const LevelMax = LevelAdmission
 

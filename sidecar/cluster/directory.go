@@ -74,6 +74,7 @@ func (d *Directory) TakeDefaults(id *Identity) {
 		keep = config.KeepAlways
 	}
 	d.inForce.KeepSessionsByDefault(keep)
+	d.inForce.SetFoundedAt(id.FoundedAt)
 }
 
 // Take puts the record of a chosen membership in force, unless a newer one is known. An error

@@ -235,6 +235,9 @@ func (m *Member) found(ctx context.Context, id *Identity, probes map[string]*sid
 		Life: sidecarpb.Life_LIFE_PREPARED, LogLevel: logLevel, ReadOnlyDefault: true,
 		KeepsSessions: logLevel >= catalog.LevelTags, KeepsSafely: logLevel >= catalog.LevelResults, // else a member would not store that
 	}
+	if logLevel >= catalog.LevelFoundedAt {
+		own.FoundedAt = logLevel
+	}
 	if id != nil { // a coordinator that was interrupted continues what it began
 		own.ClusterID = id.ClusterID
 	} else {
@@ -271,7 +274,7 @@ func (m *Member) found(ctx context.Context, id *Identity, probes map[string]*sid
 		callCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		_, err = c.Prepare(callCtx, &sidecarpb.PrepareRequest{
 			Cluster: m.cfg.Cluster, ClusterId: own.ClusterID, ReplicaId: uint32(i + 1), Membership: own.Membership, Origin: origin, LogLevel: uint32(logLevel), ReadOnlyDefault: own.ReadOnlyDefault,
-			KeepsSessions: own.KeepsSessions, KeepsSafely: own.KeepsSafely,
+			KeepsSessions: own.KeepsSessions, KeepsSafely: own.KeepsSafely, FoundedAt: uint32(own.FoundedAt),
 		})
 		cancel()
 		if err != nil {
@@ -326,7 +329,7 @@ func (m *Member) joinRunning(ctx context.Context) (string, error) {
 			joining := &Identity{
 				Cluster: m.cfg.Cluster, ClusterID: reply.ClusterId, Region: m.cfg.Region, ReplicaID: paxosgroup.ReplicaID(reply.ReplicaId),
 				Life: sidecarpb.Life_LIFE_JOINING, Membership: reply.Membership, Founded: true, ReadOnlyDefault: reply.ReadOnlyDefault,
-				KeepsSessions: reply.KeepsSessions, KeepsSafely: reply.KeepsSafely,
+				KeepsSessions: reply.KeepsSessions, KeepsSafely: reply.KeepsSafely, FoundedAt: int(reply.FoundedAt),
 			}
 			for _, p := range reply.Predecessors {
 				joining.Predecessors = append(joining.Predecessors, Predecessor{ClusterID: p.ClusterId, ReplicasBelow: paxosgroup.ReplicaID(p.ReplicasBelow)})

@@ -38,6 +38,9 @@ type Identity struct {
 	// safe with both, always with the first, and off in clusters created before that setting existed.
 	KeepsSessions bool `json:"keeps_sessions,omitempty"`
 	KeepsSafely   bool `json:"keeps_safely,omitempty"`
+	// FoundedAt is the log level at which the cluster was created, in members that joined later too. It selects the
+	// defaults that an upgrade must not change. It is 0 in clusters that were created below level 15.
+	FoundedAt int `json:"founded_at,omitempty"`
 	// Founded: the region's first database was set up, or none was needed because the
 	// region starts from an image.
 	Founded bool `json:"founded"`

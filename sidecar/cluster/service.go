@@ -80,7 +80,7 @@ func (m *Member) Prepare(_ context.Context, req *sidecarpb.PrepareRequest) (*sid
 		return &Identity{
 			Cluster: req.Cluster, ClusterID: req.ClusterId, Region: m.cfg.Region, ReplicaID: paxosgroup.ReplicaID(req.ReplicaId),
 			Life: sidecarpb.Life_LIFE_PREPARED, Membership: req.Membership, Origin: req.Origin, LogLevel: int(req.LogLevel), ReadOnlyDefault: req.ReadOnlyDefault,
-			KeepsSessions: req.KeepsSessions, KeepsSafely: req.KeepsSafely,
+			KeepsSessions: req.KeepsSessions, KeepsSafely: req.KeepsSafely, FoundedAt: int(req.FoundedAt),
 		}, nil
 	})
 	if err != nil {
@@ -150,7 +150,7 @@ func (m *Member) Join(ctx context.Context, req *sidecarpb.JoinRequest) (*sidecar
 	}
 	reply := &sidecarpb.JoinReply{
 		ClusterId: id.ClusterID, ReplicaId: uint32(replica), Membership: paxosgroup.EncodeMembership(members), ReadOnlyDefault: id.ReadOnlyDefault,
-		KeepsSessions: id.KeepsSessions, KeepsSafely: id.KeepsSafely,
+		KeepsSessions: id.KeepsSessions, KeepsSafely: id.KeepsSafely, FoundedAt: uint32(id.FoundedAt),
 	}
 	for _, p := range id.AllPredecessors() {
 		reply.Predecessors = append(reply.Predecessors, &sidecarpb.Predecessor{ClusterId: p.ClusterID, ReplicasBelow: uint32(p.ReplicasBelow)})

@@ -301,6 +301,7 @@ type PrepareRequest struct {
 	ReadOnlyDefault bool                   `protobuf:"varint,7,opt,name=read_only_default,json=readOnlyDefault,proto3" json:"read_only_default,omitempty"` // see JoinReply
 	KeepsSessions   bool                   `protobuf:"varint,8,opt,name=keeps_sessions,json=keepsSessions,proto3" json:"keeps_sessions,omitempty"`         // see JoinReply
 	KeepsSafely     bool                   `protobuf:"varint,9,opt,name=keeps_safely,json=keepsSafely,proto3" json:"keeps_safely,omitempty"`               // see JoinReply
+	FoundedAt       uint32                 `protobuf:"varint,10,opt,name=founded_at,json=foundedAt,proto3" json:"founded_at,omitempty"`                    // see JoinReply
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -396,6 +397,13 @@ func (x *PrepareRequest) GetKeepsSafely() bool {
 		return x.KeepsSafely
 	}
 	return false
+}
+
+func (x *PrepareRequest) GetFoundedAt() uint32 {
+	if x != nil {
+		return x.FoundedAt
+	}
+	return 0
 }
 
 type PrepareReply struct {
@@ -593,6 +601,7 @@ type JoinReply struct {
 	Predecessors    []*Predecessor `protobuf:"bytes,5,rep,name=predecessors,proto3" json:"predecessors,omitempty"`
 	KeepsSessions   bool           `protobuf:"varint,6,opt,name=keeps_sessions,json=keepsSessions,proto3" json:"keeps_sessions,omitempty"` // the cluster's default of gateway.keep_sessions is not off,
 	KeepsSafely     bool           `protobuf:"varint,7,opt,name=keeps_safely,json=keepsSafely,proto3" json:"keeps_safely,omitempty"`       // and it is safe
+	FoundedAt       uint32         `protobuf:"varint,8,opt,name=founded_at,json=foundedAt,proto3" json:"founded_at,omitempty"`             // the log level at which the cluster was created; 0: below 15
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -674,6 +683,13 @@ func (x *JoinReply) GetKeepsSafely() bool {
 		return x.KeepsSafely
 	}
 	return false
+}
+
+func (x *JoinReply) GetFoundedAt() uint32 {
+	if x != nil {
+		return x.FoundedAt
+	}
+	return 0
 }
 
 // Predecessor is a cluster that a recovery has replaced.
@@ -1608,7 +1624,7 @@ const file_cluster_proto_rawDesc = "" +
 	"membership\x12\x18\n" +
 	"\aprocess\x18\t \x01(\x06R\aprocess\x12\x1a\n" +
 	"\bdatabase\x18\n" +
-	" \x01(\tR\bdatabase\"\xb3\x02\n" +
+	" \x01(\tR\bdatabase\"\xd2\x02\n" +
 	"\x0ePrepareRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1d\n" +
 	"\n" +
@@ -1622,7 +1638,10 @@ const file_cluster_proto_rawDesc = "" +
 	"\tlog_level\x18\x06 \x01(\rR\blogLevel\x12*\n" +
 	"\x11read_only_default\x18\a \x01(\bR\x0freadOnlyDefault\x12%\n" +
 	"\x0ekeeps_sessions\x18\b \x01(\bR\rkeepsSessions\x12!\n" +
-	"\fkeeps_safely\x18\t \x01(\bR\vkeepsSafely\"\x0e\n" +
+	"\fkeeps_safely\x18\t \x01(\bR\vkeepsSafely\x12\x1d\n" +
+	"\n" +
+	"founded_at\x18\n" +
+	" \x01(\rR\tfoundedAt\"\x0e\n" +
 	"\fPrepareReply\"0\n" +
 	"\x0fActivateRequest\x12\x1d\n" +
 	"\n" +
@@ -1632,7 +1651,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\"\n" +
 	"\rlog_level_max\x18\x03 \x01(\rR\vlogLevelMax\x12\x18\n" +
-	"\aprocess\x18\x04 \x01(\x06R\aprocess\"\xa1\x02\n" +
+	"\aprocess\x18\x04 \x01(\x06R\aprocess\"\xc0\x02\n" +
 	"\tJoinReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x1d\n" +
@@ -1644,7 +1663,9 @@ const file_cluster_proto_rawDesc = "" +
 	"\x11read_only_default\x18\x04 \x01(\bR\x0freadOnlyDefault\x12@\n" +
 	"\fpredecessors\x18\x05 \x03(\v2\x1c.quorate.sidecar.PredecessorR\fpredecessors\x12%\n" +
 	"\x0ekeeps_sessions\x18\x06 \x01(\bR\rkeepsSessions\x12!\n" +
-	"\fkeeps_safely\x18\a \x01(\bR\vkeepsSafely\"S\n" +
+	"\fkeeps_safely\x18\a \x01(\bR\vkeepsSafely\x12\x1d\n" +
+	"\n" +
+	"founded_at\x18\b \x01(\rR\tfoundedAt\"S\n" +
 	"\vPredecessor\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12%\n" +

@@ -84,6 +84,7 @@ type Config struct {
 	record    *Record    // that regions and shared settings were taken from
 	// keepsByDefault is the cluster's default of gateway.keep_sessions. All copies share it.
 	keepsByDefault *atomic.Pointer[Keep]
+	foundedAt      *atomic.Int64 // see FoundedAt; all copies share it
 }
 
 // Postgres is the connection to this region's server.
@@ -173,6 +174,11 @@ type Gateway struct {
 	// transaction. With always or true it goes on then too, after the error 40001. With off or false it
 	// ends. [An upgraded cluster](../../CHANGELOG.md#upgrade-from-1e8eb32c) keeps the default that it had.
 	KeepSessions Keep `yaml:"keep_sessions,omitempty"`
+	// FailoverError is the kind of error that ends a session which has [lost its transaction with the
+	// leader](sessions.md#when-the-leader-fails). With connection it is of class 08, which programs
+	// take for a crash of the server. With serialization it is 40001. That is the default in a cluster
+	// that an earlier release has created.
+	FailoverError FailoverError `yaml:"failover_error,omitempty"`
 }
 
 // TLS is the set of PEM files with which this region, the other regions and operators

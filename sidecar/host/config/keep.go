@@ -54,3 +54,15 @@ func (c *Config) KeepsSessions() Keep {
 	}
 	return KeepOff
 }
+
+// FailoverError is the kind of error that ends a session which has lost its transaction with the leader. The empty
+// value stands for the cluster's default. See decision 0182.
+type FailoverError string
+
+// The kinds.
+const (
+	// FailoverConnection is an error of class 08.
+	FailoverConnection FailoverError = "connection"
+	// FailoverSerialization is 40001.
+	FailoverSerialization FailoverError = "serialization"
+)

@@ -23,3 +23,13 @@ func TestKeepSessions(t *testing.T) {
 		t.Errorf("a value that is not valid gives %v", err)
 	}
 }
+
+func TestFailoverError(t *testing.T) {
+	c, err := Parse("region.yaml", []byte(minimal+"gateway:\n  failover_error: connection\n"))
+	if err != nil || c.Gateway.FailoverError != FailoverConnection {
+		t.Errorf("connection gives %q, %v", c.Gateway.FailoverError, err)
+	}
+	if _, err := Parse("region.yaml", []byte(minimal+"gateway:\n  failover_error: 40001\n")); err == nil || !strings.Contains(err.Error(), "connection, serialization") {
+		t.Errorf("a value that is not valid gives %v", err)
+	}
+}

@@ -199,6 +199,11 @@ func (d *decoder) scalar(n *yaml.Node, key string, v reflect.Value) {
 			return
 		}
 		*p = keep
+	case *FailoverError:
+		*p = FailoverError(n.Value)
+		if *p != FailoverConnection && *p != FailoverSerialization {
+			d.refuse(n, key, "%q is not one of connection, serialization", n.Value)
+		}
 	case *string:
 		*p = n.Value
 	case *bool:

@@ -132,6 +132,9 @@ func defaultText(key string, v reflect.Value) string {
 	if key == "gateway.keep_sessions" {
 		return "`" + string(KeepSafe) + "`"
 	}
+	if key == "gateway.failover_error" {
+		return "`" + string(FailoverConnection) + "`"
+	}
 	if key == "regions[].kind" {
 		return "`" + KindVoter + "`"
 	}
