@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"quorate/test/skip"
 )
 
 // wide are one-way delays between five places, replica 1 being 12, 25, 60 and 80
@@ -26,7 +28,7 @@ func (f *flock) wide(a, b ReplicaID) time.Duration {
 // to follow.
 func TestElectionsEndInTheFirst(t *testing.T) {
 	losses := 1000
-	if testing.Short() {
+	if skip.Brief() {
 		losses = 100
 	}
 	for _, tc := range []struct {
@@ -92,6 +94,7 @@ func TestElectionsEndInTheFirst(t *testing.T) {
 // TestLeadersKeepTheirPlace: a fault that leaves the leader a quorum does not change
 // the leader.
 func TestLeadersKeepTheirPlace(t *testing.T) {
+	skip.Unless(t, skip.Generated)
 	for _, preferred := range []string{"", "r1", "r3"} {
 		for _, tc := range []struct {
 			name   string

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"quorate/test/skip"
 )
 
 var exploreStates = flag.Int("explore.states", 50_000, "how many distinct states TestExplore looks at in each of its bounds at most; `make explore` takes more")
@@ -198,9 +200,10 @@ var exhaustive = []bounds{
 // small bounds: any message in flight arrives next, never, or twice; flushes end at any
 // time; crashes lose everything that is not flushed.
 func TestExplore(t *testing.T) {
+	skip.Unless(t, skip.Generated)
 	defer debug.SetGCPercent(debug.SetGCPercent(400)) // visited models soon become garbage
 	limit := *exploreStates
-	if testing.Short() {
+	if skip.Brief() {
 		limit /= 5
 	}
 	var states, steps int64

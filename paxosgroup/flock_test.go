@@ -8,6 +8,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"quorate/test/skip"
 )
 
 // flock is a set of processes, each with a replica of every group, that share beats.
@@ -489,7 +491,7 @@ func (f *flock) fault() {
 
 func TestSharedLeasesAndReadsUnderFaults(t *testing.T) {
 	seeds := uint64(12)
-	if testing.Short() {
+	if skip.Brief() {
 		seeds = 3
 	}
 	okReads, noReads, tenures := 0, 0, 0

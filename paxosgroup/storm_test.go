@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"quorate/test/skip"
 )
 
 // busy suspends every process repeatedly, as on a machine with fewer processors than
@@ -23,6 +25,7 @@ func (f *flock) busy(pauseMax, flushMax time.Duration) {
 // TestNoElectionStorms: even with timeouts that are short compared with the machine's
 // delays, a leader stays, and a lost one is replaced after few elections.
 func TestNoElectionStorms(t *testing.T) {
+	skip.Unless(t, skip.Generated)
 	for _, tc := range []struct {
 		name            string
 		pauses, flushes time.Duration

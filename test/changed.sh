@@ -45,7 +45,7 @@ done <<<"$files"
 [[ " ${!units[*]} ${!patterns[*]}" != *" quorate/cmd/"* ]] || patterns[quorate/test/core]=.
 
 status=0
-bin/report run "$results/units.json" go test -json -vet=off -short -count=1 "${!units[@]}" || status=1
+QUORATE_TESTS=quick bin/report run "$results/units.json" go test -json -vet=off -short -count=1 "${!units[@]}" || status=1
 for package in "${!patterns[@]}"; do
 	bin/report run "$results/${package//\//-}.json" go test -json -vet=off -count=1 -timeout 2h -parallel 2 -run "${patterns[$package]}" "$package" || status=1
 done

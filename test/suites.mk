@@ -1,43 +1,11 @@
-# The Makefile includes this file, which says which tests each target runs, and in which order.
+# The Makefile includes this file, which has the targets that run tests. Each test says itself which of them runs it, by its
+# class; see test/skip/class.go.
 
-# Tests are chosen by package; CONTRIBUTING.md has the table. A package that is not named here runs with -short in
-# make test, and in full in make test-long.
+# A command that does not choose classes runs them all, so that none succeeds by running nothing.
+export QUORATE_TESTS = all
 PACKAGES = $(patsubst quorate/%,./%,$(shell go list ./...))
-# make test runs these in full: units that have nothing to leave out, tests of single servers, and clusters.
-WHOLE_UNITS := ./backup ./deploy/jaeger ./sidecar ./tracing/wait ./deploy/sandbox/ports ./deploy/sandbox/relay ./paxosgroup/peer ./paxosgroup/slotlog/simdisk ./replication/entry ./replication/pgversion ./replication/sqltext \
-	./tick ./tracing/recent $(addprefix ./test/,cost eventually imports licences markdown overlay queue report rules skip spelling sqlmap) \
-	$(addprefix ./sidecar/host/,config cputuning credentials fdstore socket sparememory) $(addprefix ./sidecar/postgres/,activity pgwire) \
-	$(addprefix ./sidecar/status/,admin admin/adminserver diagnosis fanout health history machine replaystop site) \
-	./sidecar/cluster $(addprefix ./sidecar/cluster/,ledger neighbours placement role) $(addprefix ./sidecar/shard/,database durablelog monitor pacing restore seeding shardlog verdict) \
-	$(addprefix ./sidecar/checks/,compare doubt patrol schemaproof) ./sidecar/region/sqlviews $(addprefix ./sidecar/consumers/,archiver changefeed replicationslots) \
-	$(addprefix ./sidecar/operator/,console control diagnoser recovery recovery/merge) $(addprefix ./sidecar/gateway/,flow lookup routing)
-ONE_SERVER := ./replication/capture ./sidecar/gateway
-CORE := ./test/core
-# Their units check that the deliberate bugs still fit the sources.
-MUTANTS := $(addprefix ./test/,chaos decoding differential parity sim/mutants)
-# Every test of these needs a server. make test-long runs them, and make test does not link them only to skip them.
-NO_UNITS := $(addprefix ./replication/,asowner typinput verify xid) $(addprefix ./sidecar/,gateway/state shard/restore/undo region/xidfloor) \
-	$(addprefix ./test/,applications clients instances sqlcheck typenumbers)
-# make test leaves these out, because each takes seconds of processor time: units, and tests of ONE_SERVER.
-SLOW_CONSENSUS := Explore|NoElectionStorms|LeadersKeepTheirPlace|NothingAcknowledgedIsLost
-SLOW_UNITS := ^Test($(SLOW_CONSENSUS)|LogOfOverlappingWriters|FlippedByte|Choice|RestoredStateIsTheServers)$$
-SLOW_ONE_SERVER := ^Test(CrowdWaitsForLeader|ReuseIsNotNoticed|ConversationsAcrossLoss|RequestsThatAreGivenUp)$$|^TestCapture$$/^(large_transactions_go_in_fragments|a_transaction_that_cannot_be_sent_is_named)$$
-# Each of these takes minutes of processor time, so make test runs only their central tests.
-SAMPLED := ./replication/catalog ./replication/replay
-CATALOG_SAMPLE := Fence|FenceAfterRestart|Guard|Announce|WaitingCommits|Settle|OutcomeOfOwnTransactions|Identity|SecondInstallOnlyReads
-REPLAY_SAMPLE := Types|TableShapes|InstalledDatabases|Conflicts|DDLAndMarksAtTheirPlace|Fragments|ReaderInTheWay|SharedConnectionGoesOn
-# What these leave out under -short needs Jaeger, SeaweedFS, Chromium or a second simulator.
-RELEASE := ./backup/store ./test/release ./test/sim/mutants ./tracing
-# These generate their inputs, and take minutes of processor time in full. make test runs a part of all but the last four,
-# and make test-generated the short forms of the rest.
-GENERATING := ./paxosgroup ./paxosgroup/slotlog ./test/sim ./test/decoding ./test/differential ./test/parity ./test/values
-# These tests of test/cluster have many regions or clients, or much data. make test-long leaves them out, and make test-release
-# runs them all.
-HEAVY_CLUSTERS := $(patsubst %,^Test%$$,BackupsGoOn FlexibleQuorums GrowAndShrink RecoveryInterrupted RegionsCompareThemselves RulesOfFive Runbooks \
-	SlotsFollowTheMembers SlotsKeepTheLog ThreeOfFiveDestroyed TransfersArePauses WitnessAndLearner) \
-	$(patsubst %,^TestOperations$$/^%$$,index_builds_meet_faults large_transaction seed_killed_half_way)
-SHORT_UNITS = $(filter-out $(WHOLE_UNITS) $(ONE_SERVER) $(CORE),$(PACKAGES))
-LONG = $(filter-out $(RELEASE) $(GENERATING),$(SHORT_UNITS))
+# $(call naming,A|B) is the packages whose tests contain skip.A or skip.B.
+naming = $(filter $(patsubst %/,%,$(dir $(shell grep -rlE --include='*_test.go' 'skip\.($(1))\b' .))),$(PACKAGES))
 # Modules of their own: two Raft libraries; migration tools, drivers and frameworks.
 CONSENSUS := test/consensus
 TOOLS := test/tools
@@ -62,10 +30,7 @@ CACHED_TEST = $(if $(CI),$(GO_TEST),$(STEP) go test -json -vet=off)
 # WEAR chooses when their counters wrap.
 WEAR ?= 1
 WORN = QUORATE_WORN=$(if $(filter 15.%,$(shell bin/report versions)),$(WEAR))
-OTHERS_WORN := ./snapshot ./test/chaos
-# $(call have_run,A|B) fails unless TestA and TestB have run in this step: go test succeeds if a name matches nothing.
-have_run = for name in $(subst |, ,$(1)); do \
-	grep -qF "\"Test\":\"Test$$name\"" $(RESULTS)/$@.json || { echo "Test$$name has not run" >&2; exit 1; }; done
+WORN_PACKAGES := ./replication/catalog ./replication/replay ./snapshot ./test/chaos
 
 report:
 	@go build -o bin/ ./test/report
@@ -79,10 +44,11 @@ test-unit: report ## the tests that need no PostgreSQL, with short simulations; 
 	+@$(call steps,step-cached-units)
 
 step-cached-units:
-	@$(STEP) go test -json -short -timeout 5m ./...
+	@QUORATE_TESTS=quick,generated $(STEP) go test -json -short -timeout 5m ./...
 
 test: versions build ## units, single servers and four clusters, within five minutes
-	+@$(call steps,-j1 step-short-units step-whole-units step-one-server step-core,totals)
+	+@$(call steps,-j1 QUORATE_TESTS=quick step-units step-one-server step-core,totals)
+	@echo 'The skipped tests are of longer classes: make test-gate runs most of them, and make test-release the rest.'
 
 # The changes since this commit, and those that are not committed, choose the tests of make test-changed. A queue runs their tests first.
 SINCE ?= HEAD~5
@@ -92,48 +58,39 @@ test-changed: versions build ## the tests that the changes since the commit SINC
 step-changed:
 	@test/changed.sh $(RESULTS) '$(SINCE)'
 
+# The steps of make test run what go test ./... runs, in an order that keeps two processors busy.
+CORE := ./test/core
+QUICK_SERVERS = $(filter-out $(CORE),$(call naming,Quick))
+SOURCE_CHECKS = $(filter-out ./test/sim $(CORE) $(QUICK_SERVERS),$(filter ./test/%,$(PACKAGES)))
 # Four packages at once, so that the compiler has work while a test waits for a timer or a disk.
-step-short-units:
-	@$(CACHED_TEST) -p 4 -timeout 5m -short -skip '$(SLOW_UNITS)' $(filter-out $(NO_UNITS) $(MUTANTS),$(SHORT_UNITS))
-step-whole-units:
-	@$(CACHED_TEST) -p 4 -timeout 5m $(filter-out ./test/%,$(WHOLE_UNITS))
-step-sources:
-	@$(GO_TEST) -timeout 5m $(filter ./test/%,$(WHOLE_UNITS))
-step-mutants-fit:
-	@$(GO_TEST) -timeout 5m -short $(MUTANTS)
+step-units:
+	@$(CACHED_TEST) -p 4 -timeout 5m $(filter-out $(CORE) $(QUICK_SERVERS) $(SOURCE_CHECKS),$(PACKAGES))
 # The gateway's tests take longest and leave a processor idle, which the checks of the sources use.
 step-one-server:
-	@$(MAKE) --no-print-directory -j2 step-whole-servers step-samples step-sources step-mutants-fit
-step-samples:
-	@$(WORN) $(GO_TEST) -timeout 10m -p 1 -run '^Test($(CATALOG_SAMPLE)|$(REPLAY_SAMPLE))$$' $(SAMPLED)
-	@$(call have_run,$(CATALOG_SAMPLE)|$(REPLAY_SAMPLE))
-step-whole-servers:
-	@$(GO_TEST) -timeout 10m -skip '$(SLOW_ONE_SERVER)' $(ONE_SERVER)
+	@$(MAKE) --no-print-directory -j2 step-new-servers step-worn-servers step-sources
+step-new-servers:
+	@$(GO_TEST) -timeout 10m $(filter-out $(WORN_PACKAGES),$(QUICK_SERVERS))
+step-worn-servers:
+	@$(WORN) $(GO_TEST) -timeout 10m -p 1 $(filter $(WORN_PACKAGES),$(QUICK_SERVERS))
+step-sources:
+	@$(GO_TEST) -timeout 5m $(SOURCE_CHECKS)
 step-core:
 	@$(WORN) $(GO_TEST) -timeout 10m -parallel 2 $(CORE)
 
 # The longer targets are queues of suites; see test/queue. A suite is one quoted argument. WITHIN, such as 70m, limits a
-# queue's time, and RECORD=1 writes the durations by which it orders the tests.
-QUEUE = QUORATE_BUILT='$(CURDIR)/bin' bin/report queue -results $(RESULTS) -since '$(SINCE)' $(if $(WITHIN),-within $(WITHIN)) $(if $(RECORD),-record) --
-# $(call any_of,PATTERNS) joins patterns that are separated by spaces.
-any_of = $(subst $() ,|,$(strip $(1)))
-LONG_SUITES = '-skip=$(call any_of,$(HEAVY_CLUSTERS)) ./test/cluster' \
-	'$(WORN) -skip=^Test($(CATALOG_SAMPLE)|$(REPLAY_SAMPLE))$$ $(SAMPLED)' \
-	'$(WORN) $(OTHERS_WORN)' \
-	'$(filter-out ./test/cluster $(SAMPLED) $(OTHERS_WORN),$(LONG))' \
-	'-run=$(SLOW_ONE_SERVER) $(ONE_SERVER)' \
-	'make step-raft' 'make step-short-tools'
-GENERATED_SUITES = '-short -run=^Test($(SLOW_CONSENSUS))$$ ./paxosgroup ./paxosgroup/slotlog' \
-	'$(WORN) ./test/differential ./test/values ./test/parity' \
-	'$(WORN) -run=^TestDecoding$$ ./test/decoding'
-# TURN, a number, chooses the newer version of PostgreSQL and the heavy cluster that make test-gate adds.
+# queue's time, and RECORD=1 writes the durations by which it orders the tests. make report step-gate LIST=1 only prints the tests.
+QUEUE = QUORATE_BUILT='$(CURDIR)/bin' bin/report queue -results $(RESULTS) -since '$(SINCE)' $(if $(WITHIN),-within $(WITHIN) -turn $(TURN)) \
+	$(if $(RECORD),-record) $(if $(LIST),-list) --
+LONG_SUITES = '$(WORN) -class=long $(WORN_PACKAGES)' '-class=long $(filter-out $(WORN_PACKAGES),$(PACKAGES))' 'make step-raft' 'make step-short-tools'
+GENERATED_SUITES = '$(WORN) -class=generated $(PACKAGES)'
+# TURN, a number, chooses the newer version of PostgreSQL and the heavy cluster that make test-gate adds, and the order under WITHIN.
 TURN ?= 0
 # $(call in_turn,WORDS) is one of the words.
 in_turn = $(word $(shell echo $$(($(TURN) % $(words $(1)) + 1))),$(1))
 GATE_SUITES = $(LONG_SUITES) $(GENERATED_SUITES) \
 	'SHORT=1 make step-race-units' 'SHORT=1 make step-race-bubbles' 'SHORT=1 make step-race-servers' \
 	'SHORT=1 VERSIONS=$(call in_turn,16 17 18) AT_ONCE=1 -cluster make step-versions' \
-	'-run=$(call in_turn,$(HEAVY_CLUSTERS)) ./test/cluster'
+	'-class=heavy -one=$(TURN) $(PACKAGES)'
 
 long-programs:
 	@deploy/setup.sh plpgsql_check
@@ -141,7 +98,7 @@ long-programs:
 
 test-long: versions build long-programs ## the other tests that need no foreign program, and upgrades from the oldest and the newest release
 	+@$(call steps,step-long)
-	@echo 'NOT RUN the HEAVY_CLUSTERS of test/suites.mk: make test-release runs these'
+	@echo 'NOT RUN the tests of the class Heavy: make test-release runs these'
 
 test-generated: versions build ## short forms of the explorer, the log's crash test, the storms of elections and random SQL
 	+@$(call steps,step-generated)
@@ -167,8 +124,9 @@ test-release: versions build ## all seeds, the heavy clusters, the race detector
 	deploy/setup.sh drivers
 	+@$(call steps,-j1 --keep-going $(addprefix step-,$(filter-out $(WITHOUT),$(RELEASE_STEPS))))
 
+GENERATING = $(call naming,Generated|Brief)
 step-generating:
-	@$(GO_TEST) -timeout 40m -p 1 $(GENERATING)
+	@QUORATE_TESTS=generated,release $(GO_TEST) -timeout 60m -p 1 $(GENERATING)
 step-many-statements:
 	@$(GO_TEST) -timeout 40m -run '^TestDifferential$$' ./test/differential -differential.duration=10m -differential.kills
 step-further-statements:
@@ -186,8 +144,9 @@ step-parity:
 step-decoding:
 	@$(GO_TEST) -timeout 90m -run '^Test(Decoding|ReusedCatalogRows|Mutants)$$' ./test/decoding -decoding.duration=10m -decoding.reuses-for=5m -decoding.mutants \
 		-decoding.seed=$$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')
+# step-speed runs all of test/cluster.
 step-release:
-	@$(GO_TEST) -timeout 60m -p 1 $(RELEASE)
+	@QUORATE_TESTS=heavy,release $(GO_TEST) -timeout 60m -p 1 $(filter-out $(GENERATING) ./test/cluster,$(call naming,Heavy|Release))
 step-tools:
 	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 30m -p 1 -skip '^TestPools$$' ./...
 step-pools:
@@ -231,7 +190,9 @@ step-versions:
 
 # The tests without PostgreSQL, and those of the gateway and of capture. The pure packages have one goroutine.
 # SHORT=1: without the slowest tests, as CI runs it.
-RACE_SKIP = $(if $(filter 1,$(SHORT)),-skip '$(SLOW_UNITS)|$(SLOW_ONE_SERVER)')
+# $(call race_classes,CLASS) adds a class to the quick one, unless the run is short.
+race_classes = QUORATE_TESTS=quick$(if $(filter 1,$(SHORT)),,$(COMMA)$(1))
+COMMA := ,
 RACE_UNITS = ./paxosgroup/runner ./paxosgroup/peer ./paxosgroup/slotlog ./replication/feed $(filter ./tracing%,$(PACKAGES)) \
 	$(addprefix ./sidecar/gateway/,databasecommand earlycommit localserver lookup notify results routing) \
 	$(filter-out $(foreach name,gateway shard/restore cluster/role cluster/ledger cluster/placement,./sidecar/$(name) ./sidecar/$(name)/%),$(filter ./sidecar%,$(PACKAGES)))
@@ -244,11 +205,11 @@ race: versions ## the race detector, on the packages where goroutines meet
 	+@$(call steps,-j1 step-race-units step-race-bubbles step-race-servers)
 
 step-race-units:
-	@$(GO_TEST) -race -short -timeout 10m $(RACE_SKIP) $(filter-out $(BUBBLES),$(RACE_UNITS))
+	@$(call race_classes,generated) $(GO_TEST) -race -short -timeout 10m $(filter-out $(BUBBLES),$(RACE_UNITS))
 step-race-bubbles:
-	@$(GO_TEST) -race -short -timeout 10m $(RACE_SKIP) $(ONE_PROCESSOR) $(filter $(BUBBLES),$(RACE_UNITS))
+	@$(call race_classes,generated) $(GO_TEST) -race -short -timeout 10m $(ONE_PROCESSOR) $(filter $(BUBBLES),$(RACE_UNITS))
 step-race-servers:
-	@$(GO_TEST) -race -timeout 10m $(RACE_SKIP) ./sidecar/gateway ./replication/capture
+	@$(call race_classes,long) $(GO_TEST) -race -timeout 10m ./sidecar/gateway ./replication/capture
 
 RACE_ALL = $(filter $(foreach name,deploy paxosgroup replication sidecar snapshot tracing,./$(name)%),$(PACKAGES))
 race-all: versions ## the race detector, on all tests of the product's packages

@@ -24,7 +24,7 @@ import (
 // after an attempt to build it. `make test-release` runs these tests.
 func startJaeger(t *testing.T) (collector, query string) {
 	t.Helper()
-	skip.IfShort(t, "needs Jaeger")
+	skip.Needs(t, "Jaeger")
 	ctx, cancel := context.WithTimeout(context.Background(), 8*time.Minute)
 	defer cancel()
 	server, err := jaeger.Built(ctx)

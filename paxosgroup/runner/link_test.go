@@ -138,7 +138,7 @@ func (l *linked) caughtUp() bool {
 }
 
 func TestSlowLinkHoldsUpNobody(t *testing.T) {
-	skip.IfShort(t, "runs for seconds on the real clock")
+	skip.Unless(t, skip.Long) // It runs for seconds on the real clock.
 	l := startLinked(t)
 	w := l.load(t, 32, 2000)
 	nothing := func() {}
@@ -183,7 +183,7 @@ func TestSlowLinkHoldsUpNobody(t *testing.T) {
 }
 
 func TestSilentFollowerCostsNoMemory(t *testing.T) {
-	skip.IfShort(t, "runs for seconds on the real clock")
+	skip.Unless(t, skip.Long) // It runs for seconds on the real clock.
 	l := startLinked(t)
 	w := l.load(t, 32, 2000)
 	nothing := func() {}

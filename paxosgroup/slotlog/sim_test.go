@@ -13,6 +13,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/slotlog"
 	"quorate/paxosgroup/slotlog/simdisk"
+	"quorate/test/skip"
 )
 
 var (
@@ -23,6 +24,7 @@ var (
 // TestNothingAcknowledgedIsLost writes to a log, crashes it and makes its disk fail at
 // random, and compares the restored records with the appended ones.
 func TestNothingAcknowledgedIsLost(t *testing.T) {
+	skip.Unless(t, skip.Generated)
 	if *simSeed != 0 {
 		newWorld(t, *simSeed).run()
 		return

@@ -16,6 +16,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/entry"
 	"quorate/test/eventually"
+	"quorate/test/skip"
 )
 
 const waitMax = time.Minute
@@ -221,7 +222,6 @@ func TestCapture(t *testing.T) {
 		{"all_tables_publishes_fence", allTablesPublishesFence},
 		{"forged_second_shard", forgedSecondShard},
 		{"stream_reconnect_new_chunks", redeliveredCommit},
-		{"large transactions go in fragments", largeTransaction},
 		{"one large row is cut too", largeRow},
 		{"every kind of change arrives", kindsOfChange},
 		{"subtransactions and rollbacks", subtransactions},
@@ -233,10 +233,16 @@ func TestCapture(t *testing.T) {
 		{"a relaxed stream can be left unread", postponed},
 		{"decoding begins anew at a landmark", landmark},
 		{"a server at work may be silent", silentAtWork},
-		{"a transaction that cannot be sent is named", tooLarge},
 	} {
 		t.Run(tc.name, func(t *testing.T) { tc.run(t, server) })
 	}
+}
+
+func TestCaptureOfLargeTransactions(t *testing.T) {
+	skip.Unless(t, skip.Long)
+	server := postgrestest.Start(t, nil)
+	t.Run("large transactions go in fragments", func(t *testing.T) { largeTransaction(t, server) })
+	t.Run("a transaction that cannot be sent is named", func(t *testing.T) { tooLarge(t, server) })
 }
 
 func commitsInOrder(t *testing.T, server *postgres.Server) {

@@ -12,6 +12,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
 	"quorate/replication/sqlnotice"
+	"quorate/test/skip"
 )
 
 // listening returns a session as gateways have them, which adds the ids that it is sent to told.
@@ -38,6 +39,7 @@ func listening(t *testing.T, s *postgres.Server, told *[]string) *pgx.Conn {
 // A session that asks for it is told the id of each transaction that writes, once and
 // before COMMIT. Nobody else is, and there what changes nothing gets no id.
 func TestAnnounce(t *testing.T) {
+	skip.Unless(t, skip.Quick)
 	t.Parallel()
 	s, own := installed(t)
 	open(t, own, 1)

@@ -13,6 +13,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/globals"
 	"quorate/test/eventually"
+	"quorate/test/skip"
 )
 
 // announceGlobals does what the leader's sidecar does after a change of roles.
@@ -30,6 +31,7 @@ func announceGlobals(ctx context.Context, own *pgx.Conn) (sent bool, err error) 
 // while it still waits. Other commits are not reported, and an open transaction is neither sent
 // nor harmed.
 func TestWaitingCommits(t *testing.T) {
+	skip.Unless(t, skip.Quick)
 	one, two := postgrestest.Start(t, nil), postgrestest.Start(t, nil)
 	own, client := leader(t, one, "app")
 	follower := region(t, two, "app")
@@ -158,6 +160,7 @@ func TestSchemaChangeBesideWaitingReassignment(t *testing.T) {
 // TestSettle: where the WAL cannot tell, no commit is missed, however long it takes to its wait. A
 // transaction that waits for its client is left alone.
 func TestSettle(t *testing.T) {
+	skip.Unless(t, skip.Quick)
 	server := postgrestest.Start(t, nil)
 	own, client := leader(t, server, "app")
 	c := catalog.Committed{Exporter: sidecarTo(t, server, "app"), Importer: own}

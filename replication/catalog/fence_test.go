@@ -15,6 +15,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
 	"quorate/test/eventually"
+	"quorate/test/skip"
 )
 
 func open(t *testing.T, own *pgx.Conn, counter int64) {
@@ -32,6 +33,7 @@ func closed(t *testing.T, own *pgx.Conn, counter int64) {
 }
 
 func TestFence(t *testing.T) {
+	skip.Unless(t, skip.Quick)
 	t.Parallel()
 	s, own := installed(t)
 	client := postgrestest.Connect(t, s, "postgres")
@@ -328,6 +330,7 @@ func TestShortCutOfFence(t *testing.T) {
 }
 
 func TestFenceAfterRestart(t *testing.T) {
+	skip.Unless(t, skip.Quick)
 	t.Parallel()
 	s, own := installed(t)
 	for _, how := range []string{"crash", "clean restart"} {

@@ -12,6 +12,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
 	"quorate/replication/preflight"
+	"quorate/test/skip"
 )
 
 // guarded returns a server whose database app is replicated, and a session of its sidecar
@@ -41,6 +42,7 @@ func guard(t *testing.T, own *pgx.Conn) []string {
 }
 
 func TestGuard(t *testing.T) {
+	skip.Unless(t, skip.Quick)
 	s, own := guarded(t)
 	postgrestest.Exec(t, own, "CREATE DATABASE shop OWNER plain")
 	shop := postgrestest.Connect(t, s, "shop")

@@ -14,6 +14,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
 	"quorate/replication/catalog/catalogtest"
+	"quorate/test/skip"
 )
 
 // withQuorate is the server that installed copies.
@@ -122,6 +123,7 @@ func TestInstallIsIdempotentAndUninstallLeavesNothing(t *testing.T) {
 }
 
 func TestIdentity(t *testing.T) {
+	skip.Unless(t, skip.Quick)
 	s := postgrestest.Start(t, nil)
 	own := sidecar(t, s)
 	if _, err := catalog.ReadIdentity(ctx(t), own); !errors.Is(err, catalog.ErrNotInstalled) {

@@ -14,6 +14,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
 	"quorate/test/eventually"
+	"quorate/test/skip"
 )
 
 // history is what happened in the logs of a cluster, and what became of its transactions.
@@ -118,6 +119,7 @@ func TestOutcomeAfterANewServerInAFormerVersion(t *testing.T) {
 }
 
 func TestOutcomeOfOwnTransactions(t *testing.T) {
+	skip.Unless(t, skip.Quick)
 	t.Parallel()
 	s, own := installed(t)
 	open(t, own, 1)

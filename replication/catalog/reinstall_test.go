@@ -13,6 +13,7 @@ import (
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
+	"quorate/test/skip"
 )
 
 // contents are what an application may have in a schema, which stands for %[1]s. Each comes with
@@ -65,6 +66,7 @@ func mustOnlyRead(t *testing.T, s *postgres.Server, own *pgx.Conn, shards ...cat
 // A sidecar starts while clients hold their locks in a COMMIT that waits for it. Each log level
 // gets a database with other contents and shards.
 func TestSecondInstallOnlyReads(t *testing.T) {
+	skip.Unless(t, skip.Quick)
 	t.Parallel()
 	s := postgrestest.Start(t, map[string]string{"autovacuum": "off"}) // ANALYZE takes transaction ids
 	admin := postgrestest.Connect(t, s, "postgres")

@@ -13,7 +13,7 @@ import (
 
 // The server of two consumers is down while the stream overflows. Only the one that has lost messages is owed a gap.
 func TestSilentConsumerIsJudgedByItsLastAnswer(t *testing.T) {
-	skip.IfShort(t, "waits for consumers that do not answer")
+	skip.Unless(t, skip.Long) // It waits for consumers that do not answer.
 	t.Parallel()
 	dir, l, addrs := t.TempDir(), newLog(), map[string]string{"r1": reservedAddress(t), "r2": reservedAddress(t), "r3": reservedAddress(t)}
 	launch := func(name string) *Server { return startMember(t, dir, addrs, name, "r1", "r2", "r3") }

@@ -76,7 +76,7 @@ func TestVerdictsOnAReplica(t *testing.T) {
 // entries of a Raft log that the others fill again. Its consumer outlasts the repair, and is told when
 // the stream overflows.
 func TestReplicaAfterALossOfPower(t *testing.T) {
-	skip.IfShort(t, "waits for elections of NATS")
+	skip.Unless(t, skip.Long) // It waits for elections of NATS.
 	t.Parallel()
 	dir, names, l := t.TempDir(), []string{"r1", "r2", "r3"}, newLog()
 	addrs, servers := map[string]string{}, map[string]*Server{}

@@ -9,11 +9,13 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
+	"quorate/test/skip"
 )
 
 // TestInstalledDatabases replays into a database whose tables are fenced, with
 // schema changes as the publisher's event triggers captured them.
 func TestInstalledDatabases(t *testing.T) {
+	skip.Unless(t, skip.Quick)
 	p := newPair(t)
 	for conn, region := range map[*pgx.Conn]string{p.source: "r1", p.target: "r2"} {
 		if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "c1", Region: region}); err != nil {

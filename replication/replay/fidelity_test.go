@@ -3,11 +3,14 @@ package replay
 import (
 	"fmt"
 	"testing"
+
+	"quorate/test/skip"
 )
 
 // TestTypes replays values of every kind of type from insert to delete, and compares
 // the text that both databases return, in batches of one transaction and of all.
 func TestTypes(t *testing.T) {
+	skip.Unless(t, skip.Quick)
 	for name, identity := range map[string]string{"key": "DEFAULT", "whole row": "FULL"} {
 		t.Run(name, func(t *testing.T) {
 			p := newPair(t)
@@ -65,6 +68,7 @@ func TestTypes(t *testing.T) {
 }
 
 func TestTableShapes(t *testing.T) {
+	skip.Unless(t, skip.Quick)
 	p := newPair(t)
 	p.both(
 		`CREATE TABLE toast (id int PRIMARY KEY, small text, big text)`,

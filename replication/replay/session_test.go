@@ -16,6 +16,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/entry"
 	"quorate/test/eventually"
+	"quorate/test/skip"
 )
 
 func (p *pair) table() {
@@ -113,6 +114,7 @@ func TestNoopSlotWaitApplied(t *testing.T) {
 }
 
 func TestConflicts(t *testing.T) {
+	skip.Unless(t, skip.Quick)
 	for _, tc := range []struct{ name, spoil, change, key, want string }{
 		{"update of a missing row", `DELETE FROM t WHERE id = 5`, `UPDATE t SET v = 'x'`, "(id)=(5)", "to update 1 row(s), met 0"},
 		{"delete of a missing row", `DELETE FROM t WHERE id = 5`, `DELETE FROM t WHERE id > 3`, "(id)=(5)", "to delete 1 row(s), met 0"},
@@ -151,6 +153,7 @@ func TestConflicts(t *testing.T) {
 }
 
 func TestDDLAndMarksAtTheirPlace(t *testing.T) {
+	skip.Unless(t, skip.Quick)
 	p := newPair(t)
 	p.table()
 	ddl := func(sql string) {
@@ -196,6 +199,7 @@ func TestDDLAndMarksAtTheirPlace(t *testing.T) {
 // TestFragments applies one transaction from small fragments that split messages, and
 // reuses their buffer.
 func TestFragments(t *testing.T) {
+	skip.Unless(t, skip.Quick)
 	p := newPair(t)
 	p.table()
 	p.both(`CREATE TABLE other (id int PRIMARY KEY, v text UNIQUE)`)
@@ -241,6 +245,7 @@ func TestFragments(t *testing.T) {
 // connections, and terminates the reader after the configured delay, or at once while
 // the region is promoted.
 func TestReaderInTheWay(t *testing.T) {
+	skip.Unless(t, skip.Quick)
 	for _, promoting := range []bool{false, true} {
 		t.Run(fmt.Sprintf("promoting=%v", promoting), func(t *testing.T) {
 			p := newPair(t)

@@ -14,6 +14,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
+	"quorate/test/skip"
 )
 
 // shards are sessions that share connections. The table of each is named like it.
@@ -151,6 +152,7 @@ func TestPositionTakenOver(t *testing.T) {
 // A shard whose table is locked, or whose database differs from the log, does not stop the
 // others that share its connection.
 func TestSharedConnectionGoesOn(t *testing.T) {
+	skip.Unless(t, skip.Quick)
 	s := newShards(t, newPair(t), 1)
 	s.tables(3)
 	blocked, refused, free := s.open(0), s.open(1), s.open(2)

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/skip"
 )
 
 var (
@@ -24,6 +25,7 @@ var (
 // server gets the same requests, and a failure where the client got 40001. Both must get the same answers, and leave
 // the same rows. A session that has chosen safe must end instead of getting that error.
 func TestConversationsAcrossLoss(t *testing.T) {
+	skip.Unless(t, skip.Long)
 	t.Parallel()
 	scene := startKept(t)
 	seen := map[string]int{}

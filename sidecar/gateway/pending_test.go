@@ -14,6 +14,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
+	"quorate/test/skip"
 )
 
 // TestPendingLoginsMakeRoom: those who keep the gateway waiting make room for others, and nobody else
@@ -81,6 +82,7 @@ func TestKeptWaiting(t *testing.T) {
 // TestCrowdWaitsForLeader: after a failover many clients are there before the next leader. All
 // of them get in, or are told by the server why not.
 func TestCrowdWaitsForLeader(t *testing.T) {
+	skip.Unless(t, skip.Long)
 	all := start(t, func(c *Config) { c.leaderWait = startupWithin })
 	// This is the password "secret" with one iteration. With the usual 4096, the clients need so much processor
 	// time that on a busy machine they do not answer within startupWithin.

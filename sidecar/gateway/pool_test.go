@@ -13,6 +13,7 @@ import (
 	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/test/eventually"
+	"quorate/test/skip"
 )
 
 type watchedPool struct{ *localserver.Pool }
@@ -214,6 +215,7 @@ func TestReusedSessionsExpire(t *testing.T) {
 
 // TestReuseIsNotNoticed compares what a client finds after another one with what a new session gives it.
 func TestReuseIsNotNoticed(t *testing.T) {
+	skip.Unless(t, skip.Long)
 	t.Parallel()
 	all := start(t, func(c *Config) { c.Region.Gateway.ReuseSessions = time.Hour })
 	pool := watchedPool{all.gateways["r1"].pool}

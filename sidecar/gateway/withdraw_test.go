@@ -14,6 +14,7 @@ import (
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/postgres/pgwire"
 	"quorate/test/eventually"
+	"quorate/test/skip"
 )
 
 // givenUp is what a client sends while it has to wait, and then gives up.
@@ -51,6 +52,7 @@ func givenUpRequests() []givenUp {
 // A request that no server has yet never runs if its client gives it up. A cancel is answered while the reason to
 // wait lasts, and the session goes on in the state that the client was told.
 func TestRequestsThatAreGivenUp(t *testing.T) {
+	skip.Unless(t, skip.Long)
 	t.Parallel()
 	s := startKept(t)
 	writes := func() string { return s.dsn(s.follower(), "client:secret", "") }

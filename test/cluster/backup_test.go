@@ -14,6 +14,7 @@ import (
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/status/admin"
+	"quorate/test/skip"
 )
 
 // setBackup changes keys of the section backup in a region's file.
@@ -62,6 +63,7 @@ func rot(t testing.TB, file string) {
 
 // TestBackupsGoOn follows one archive in a directory through the life of a cluster.
 func TestBackupsGoOn(t *testing.T) {
+	skip.Unless(t, skip.Heavy)
 	postgrestest.SkipIfShort(t)
 	t.Parallel() // it mostly waits
 	a := StartArchived(t, "", nil)

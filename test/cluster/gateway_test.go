@@ -18,6 +18,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
+
+	"quorate/test/skip"
 )
 
 // Clients of the gateways write wherever they are connected, and again soon after the
@@ -74,6 +76,7 @@ func TestGatewayFindsLeader(t *testing.T) {
 // A planned transfer is a pause: pgbench has 32 clients, and no transaction fails and no
 // session ends while leadership moves ten times.
 func TestTransfersArePauses(t *testing.T) {
+	skip.Unless(t, skip.Heavy)
 	c := Start(t, Options{Regions: 3})
 	const clients, transfers = 32, 10
 	dsn := c.desc.GatewayDSN()

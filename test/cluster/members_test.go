@@ -16,6 +16,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/skip"
 )
 
 var (
@@ -45,6 +46,7 @@ func (c *Cluster) awaitOutput(pattern string, args ...string) {
 // TestGrowAndShrink adds regions, two at a time, while clients write in two shards. Then it removes
 // as many, among them the leaders of both. The feed, the backups and a subscriber must follow.
 func TestGrowAndShrink(t *testing.T) {
+	skip.Unless(t, skip.Heavy)
 	c := Start(t, Options{Regions: 3, Feed: true, Backup: true})
 	var machines []*machine
 	for n := 4; n <= *growTo; n++ {

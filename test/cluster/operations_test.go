@@ -21,14 +21,12 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/skip"
 )
 
 // TestOperations runs the procedures of operators and their tools on one cluster.
 func TestOperations(t *testing.T) {
-	postgrestest.SkipIfShort(t)
-	t.Parallel() // it mostly waits
-	// What cannot be replayed is to show, and not to be healed.
-	c := Start(t, Options{Regions: 3, Settings: map[string]string{"replay.max_lag": "1s", "replay.heal": "false"}})
+	c := startForOperations(t)
 	c.scenario(t, "rolled_back_data_dir", rolledBackDataDir) // while there is little to seed
 	c.scenario(t, "copied_while_running", copiedWhileRunning)
 	c.scenario(t, "fence_at_every_table", fenceAtEveryTable)
@@ -40,11 +38,30 @@ func TestOperations(t *testing.T) {
 	c.scenario(t, "slow_leader_stays", slowLeaderStays)
 	c.scenario(t, "slow_replay", slowReplay)
 	c.scenario(t, "index_is_built_ahead", indexIsBuiltAhead)
-	c.scenario(t, "index_builds_meet_faults", indexBuildsMeetFaults)
 	c.scenario(t, "interrupted_commands", interruptedCommands)
 	c.scenario(t, "connections_stay_local", connectionsStayLocal)
-	c.scenario(t, "large_transaction", largeTransaction)
-	c.scenario(t, "seed_killed_half_way", seedKilledHalfWay)
+}
+
+func TestIndexBuildsMeetFaults(t *testing.T) {
+	skip.Unless(t, skip.Heavy)
+	indexBuildsMeetFaults(t, startForOperations(t))
+}
+
+func TestMillionRowsInOneTransaction(t *testing.T) {
+	skip.Unless(t, skip.Heavy)
+	largeTransaction(t, startForOperations(t))
+}
+
+func TestSeedKilledHalfWay(t *testing.T) {
+	skip.Unless(t, skip.Heavy)
+	seedKilledHalfWay(t, startForOperations(t))
+}
+
+func startForOperations(t *testing.T) *Cluster {
+	postgrestest.SkipIfShort(t)
+	t.Parallel() // it mostly waits
+	// What cannot be replayed is to show, and not to be healed.
+	return Start(t, Options{Regions: 3, Settings: map[string]string{"replay.max_lag": "1s", "replay.heal": "false"}})
 }
 
 // Followers apply entries more slowly than clients write. A region that had to lead

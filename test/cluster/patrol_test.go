@@ -7,11 +7,13 @@ import (
 	"testing"
 
 	"quorate/deploy/sandbox"
+	"quorate/test/skip"
 )
 
 // TestRegionsCompareThemselves changes a follower without the log. The sidecars must say so unasked, also after a
 // change of leader, and until the rows and the grants are equal again.
 func TestRegionsCompareThemselves(t *testing.T) {
+	skip.Unless(t, skip.Heavy)
 	c := Start(t, Options{Regions: 3, Settings: map[string]string{"verify.every": "2s"}})
 	leader := c.Leader()
 	wrong, next := c.others(leader)[0], c.others(leader)[1]

@@ -17,12 +17,14 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/skip"
 )
 
 // TestFlexibleQuorums: with four of five in phase 1 and two in phase 2 a commit takes
 // the round trip to the nearest region, 12 ms; a majority would need the 25 ms to the
 // second nearest. The product must say what these sizes give up.
 func TestFlexibleQuorums(t *testing.T) {
+	skip.Unless(t, skip.Heavy)
 	postgrestest.SkipIfShort(t)
 	one := 1
 	c := Start(t, Options{WAN: "global", Phase1: 4, Phase2: 2, Durability: &one})
@@ -163,6 +165,7 @@ func refusedUnlessSaid(t *testing.T, c *Cluster) {
 // TestWitnessAndLearner: one of five voters has no database, and yet any two may be
 // lost. A sixth region has a database and no vote, and never leads.
 func TestWitnessAndLearner(t *testing.T) {
+	skip.Unless(t, skip.Heavy)
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{Regions: 6, Witnesses: []string{"r5"}, Learners: []string{"r6"}})
 	first := c.Leader()

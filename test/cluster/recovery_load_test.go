@@ -22,6 +22,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/sidecar/operator/recovery"
 	"quorate/sidecar/status/admin/adminpb"
+	"quorate/test/skip"
 )
 
 var (
@@ -33,6 +34,7 @@ var (
 // TestThreeOfFiveDestroyed destroys any three regions while clients write in two shards, one of which
 // is folded and unfolded all the time in every second run. In every fifth, one survivor's server is down.
 func TestThreeOfFiveDestroyed(t *testing.T) {
+	skip.Unless(t, skip.Heavy)
 	postgrestest.SkipIfShort(t)
 	var slowest time.Duration
 	kept, lost := 0, 0

@@ -22,6 +22,7 @@ import (
 	"quorate/replication/feed"
 	"quorate/sidecar/operator/recovery"
 	"quorate/sidecar/operator/recovery/recoverypb"
+	"quorate/test/skip"
 )
 
 // planRecovery saves the plan for the loss of regions, and returns its file and what it says.
@@ -203,6 +204,7 @@ func (c *Cluster) interruptedApply(via string, plan *recovery.Summary, method st
 // TestRecoveryInterrupted loses the only region that has the last commits, in a cluster with a record
 // and backups. Its quorums need every region for an election.
 func TestRecoveryInterrupted(t *testing.T) {
+	skip.Unless(t, skip.Heavy)
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{Regions: 3, Phase1: 3, Phase2: 1, Durability: new(0), Backup: true, OrdinaryRole: true})
 	survivors := []string{"r2", "r3"}

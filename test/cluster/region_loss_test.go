@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox"
+	"quorate/test/skip"
 )
 
 // TestRulesOfFive plays those that need a quorum beside two regions.
 func TestRulesOfFive(t *testing.T) {
+	skip.Unless(t, skip.Heavy)
 	t.Parallel() // it mostly waits
 	c := Start(t, Options{})
 	c.scenario(t, "leader_replaced", leaderReplaced)

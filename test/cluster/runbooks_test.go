@@ -13,6 +13,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/test/skip"
 )
 
 // local returns the arguments of paxosctl on this machine, which has no certificate but its region's.
@@ -55,6 +56,7 @@ func (m *machine) passedOver(ctx context.Context) error {
 // TestRunbooks follows the pages on members and on recovery, on machines that were set up as the page on installing
 // prints it. The first machine fails. One region is away while the others move to new machines, and is later the only survivor.
 func TestRunbooks(t *testing.T) {
+	skip.Unless(t, skip.Heavy)
 	postgrestest.SkipIfShort(t)
 	c := &Cluster{t: t, Dir: t.TempDir(), desc: &sandbox.Description{}}
 	c.watch()

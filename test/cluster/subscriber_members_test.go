@@ -6,11 +6,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"quorate/test/skip"
 )
 
 // TestSlotsFollowTheMembers replaces the databases of all voters while a subscriber is away, and then has it served by
 // a region that did not exist when it subscribed.
 func TestSlotsFollowTheMembers(t *testing.T) {
+	skip.Unless(t, skip.Heavy)
 	t.Parallel()
 	c := Start(t, Options{Regions: 4, Learners: []string{"r4"}})
 	c.Command("cluster", "adopt")

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox"
+	"quorate/test/skip"
 )
 
 var subscriberKills = flag.Int("subscriber.kills", 2, "how often TestSubscriberSurvivesLeaders kills the leader")
@@ -165,6 +166,7 @@ func TestSubscriberSurvivesLeaders(t *testing.T) {
 // TestSlotsKeepTheLog checks that slots outlast truncation, restarts and seeding, and that one whose consumer stays
 // away is reported before it is lost.
 func TestSlotsKeepTheLog(t *testing.T) {
+	skip.Unless(t, skip.Heavy)
 	t.Parallel()
 	c := Start(t, Options{Regions: 3, Settings: map[string]string{"log.segment_bytes": "1MiB", "log.keep_bytes": "2MiB", "log.max_bytes": "12MiB"}})
 	leader := c.Leader()

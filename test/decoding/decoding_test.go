@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"quorate/test/cluster"
+	"quorate/test/skip"
 )
 
 var (
@@ -20,6 +21,7 @@ var (
 
 // TestDecoding judges rounds. A failure prints its statements, and the command that repeats it.
 func TestDecoding(t *testing.T) {
+	skip.Unless(t, skip.Generated)
 	cluster.Binaries(t) // The build does not count towards the duration.
 	search(t, *seeds, *duration, false, (*world).judgeRound).requireCoverage(t, *seeds >= 12 || *duration >= time.Minute)
 }

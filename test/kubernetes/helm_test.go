@@ -33,7 +33,7 @@ var helmFlag = flag.String("kubernetes.helm", "", "the Helm `program` to test wi
 // fetch returns the directory of some programs; see fetch.sh.
 func fetch(t *testing.T, what string) string {
 	t.Helper()
-	skip.IfShort(t, "needs Helm")
+	skip.Needs(t, "Helm")
 	out, err := exec.CommandContext(t.Context(), "./fetch.sh", what).Output()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 3 {
 		skip.Because(t, skip.NoProgram, "%s", exit.Stderr)

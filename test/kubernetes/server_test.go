@@ -32,7 +32,7 @@ import (
 var serverFlag = flag.Bool("kubernetes.server", false, "also test with an API server, whose programs take 600 MB")
 
 func TestAPIServer(t *testing.T) {
-	if !*serverFlag && !testing.Short() {
+	if skip.Needs(t, "a Kubernetes API server"); !*serverFlag {
 		skip.Because(t, skip.NotAsked, "make test-chart")
 	}
 	s := startServer(t)

@@ -28,7 +28,7 @@ var (
 var notIsolated error
 
 func TestMain(m *testing.M) {
-	if flag.Parse(); !testing.Short() {
+	if flag.Parse(); !testing.Short() && skip.Runs(skip.Long) {
 		if notIsolated = packets.Isolate(); notIsolated != nil && packets.Isolated() {
 			fmt.Fprintln(os.Stderr, notIsolated)
 			os.Exit(1)
@@ -39,7 +39,7 @@ func TestMain(m *testing.M) {
 
 func onlyWithAll(t *testing.T) {
 	t.Helper()
-	if skip.IfShort(t, "it starts a cluster"); !*all {
+	if skip.Needs(t, "a cluster"); !*all {
 		skip.Because(t, skip.NotAsked, "-network.all runs it, as make test-release does")
 	}
 }
@@ -55,7 +55,7 @@ type scene struct {
 // start runs a cluster whose connections begin with an algorithm of congestion control: see packets.New.
 func start(t *testing.T, congestion string, o cluster.Options) *scene {
 	t.Helper()
-	if skip.IfShort(t, "it starts a cluster"); notIsolated != nil {
+	if skip.Needs(t, "a cluster"); notIsolated != nil {
 		skip.Because(t, skip.NoRoot, "%v", notIsolated)
 	}
 	network, err := packets.New(*seed, congestion)

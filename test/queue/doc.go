@@ -6,7 +6,8 @@
 // three clusters and one other job going, with the longest jobs first.
 //
 // The tests of changed files come before all others, and those of changed packages next. If a slow machine reaches the
-// time limit, the jobs that are left out are therefore those that a change is least likely to have broken.
+// time limit, the jobs that are left out are therefore those that a change is least likely to have broken. Among the
+// others, Rotate gives each its turn at the front.
 //
 // The file durations.txt says how long each test has taken. A missing or outdated line costs only time.
 package queue

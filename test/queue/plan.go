@@ -3,6 +3,7 @@ package queue
 import (
 	"cmp"
 	"fmt"
+	"hash/crc32"
 	"path"
 	"slices"
 	"strings"
@@ -60,12 +61,12 @@ func Plan(suites []Suite, packages map[string]Package, durations Durations, chan
 			jobs = append(jobs, job)
 			continue
 		}
-		before := len(jobs)
+		before, chosen := len(jobs), s.chosen(packages)
 		for _, name := range s.Packages {
-			jobs = append(jobs, cut(s, name, packages[name], durations, changedFiles)...)
+			jobs = append(jobs, cut(s, name, Package{Cluster: packages[name].Cluster, Tests: chosen[name]}, durations, changedFiles)...)
 		}
 		if len(jobs) == before {
-			return nil, fmt.Errorf("the suite of %s chooses no test", strings.Join(s.Packages, " "))
+			return nil, fmt.Errorf("no test of %s has the class %q", strings.Join(s.Packages, " "), s.Class)
 		}
 	}
 	slices.SortStableFunc(jobs, func(a, b Job) int {
@@ -74,14 +75,21 @@ func Plan(suites []Suite, packages map[string]Package, durations Durations, chan
 	return jobs, nil
 }
 
+// lots is the number of groups into which Rotate divides the jobs.
+const lots = 4
+
+// Rotate reorders the jobs of Plan for a queue with a time limit, so that the limit does not always leave out the same ones.
+// A job's name puts it into a lot, and turn decides which lot starts first. Changed tests still start before the others.
+func Rotate(jobs []Job, turn uint) {
+	place := func(j Job) uint { return (uint(crc32.ChecksumIEEE([]byte(j.String()))) + turn) % lots }
+	slices.SortStableFunc(jobs, func(a, b Job) int { return cmp.Or(cmp.Compare(a.change, b.change), cmp.Compare(place(a), place(b))) })
+}
+
 // cut returns the jobs of one package. The tests keep their order within a job.
 func cut(s Suite, name string, p Package, durations Durations, changedFiles []string) []Job {
 	var jobs []Job
 	filling := map[change]int{} // filling has the index of the job that takes further tests.
 	for _, test := range p.Tests {
-		if !s.chooses(test.Name) {
-			continue
-		}
 		expected, known := durations[Key(name, test.Name)]
 		if !known && p.Cluster {
 			expected = unknown
@@ -89,10 +97,7 @@ func cut(s Suite, name string, p Package, durations Durations, changedFiles []st
 		near := changeNear(test, changedFiles)
 		at, exists := filling[near]
 		alone := p.Cluster && expected >= quick
-		switch {
-		case s.Run != "" && len(jobs) > 0:
-			at = 0
-		case alone || !exists || jobs[at].Expected+expected > batchMax:
+		if alone || !exists || jobs[at].Expected+expected > batchMax {
 			at = len(jobs)
 			jobs = append(jobs, Job{Suite: s, Package: name, Cluster: p.Cluster, change: near})
 			if !alone {
@@ -100,7 +105,7 @@ func cut(s Suite, name string, p Package, durations Durations, changedFiles []st
 			}
 		}
 		job := &jobs[at]
-		job.Tests, job.Expected, job.change = append(job.Tests, test.Name), job.Expected+expected, min(job.change, near)
+		job.Tests, job.Expected = append(job.Tests, test.Name), job.Expected+expected
 	}
 	return jobs
 }

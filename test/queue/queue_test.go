@@ -27,32 +27,33 @@ func suite(t *testing.T, text string) Suite {
 }
 
 func TestBadSuitesAreRefused(t *testing.T) {
-	for _, text := range []string{"", "A=1 -short", "-rum=x ./a", "-skip=( ./a", "./a make"} {
+	for _, text := range []string{"", "A=1 -class=long", "-rum=x ./a", "-one=x ./a", "./a make"} {
 		if s, err := ParseSuite(text); err == nil {
 			t.Errorf("%q is taken for %+v", text, s)
 		}
 	}
 	packages := map[string]Package{"./a": {Tests: []Test{{Name: "TestOne"}}}}
-	if jobs, err := Plan([]Suite{suite(t, "-run=^TestRenamed$ ./a")}, packages, nil, nil); err == nil {
+	if jobs, err := Plan([]Suite{suite(t, "-class=lnog ./a")}, packages, nil, nil); err == nil {
 		t.Errorf("a suite without tests gives %v", jobs)
 	}
 }
 
 func TestOrder(t *testing.T) {
+	long := []string{"long"}
 	packages := map[string]Package{
-		"./clusters": {Cluster: true, Tests: []Test{
-			{"TestShort", "clusters/a_test.go"}, {"TestLong", "clusters/a_test.go"}, {"TestNew", "clusters/a_test.go"},
-			{"TestHeavy", "clusters/a_test.go"}, {"TestUnit", "clusters/a_test.go"}, {"TestOtherUnit", "clusters/a_test.go"}}},
-		"./edited":   {Tests: []Test{{"TestOld", "edited/old_test.go"}, {"TestEdited", "edited/new_test.go"}}},
-		"./embedded": {Tests: []Test{{"TestSQL", "embedded/a_test.go"}}},
-		"./parts":    {Tests: []Test{{"TestParts", "parts/a_test.go"}, {"TestOther", "parts/a_test.go"}}},
+		"./clusters": {Cluster: true, Classes: long, Tests: []Test{
+			{"TestShort", "clusters/a_test.go", ""}, {"TestLong", "clusters/a_test.go", ""}, {"TestNew", "clusters/a_test.go", ""},
+			{"TestHeavy", "clusters/a_test.go", "heavy"}, {"TestUnit", "clusters/a_test.go", ""}, {"TestOtherUnit", "clusters/a_test.go", ""}}},
+		"./edited":   {Classes: long, Tests: []Test{{"TestOld", "edited/old_test.go", ""}, {"TestEdited", "edited/new_test.go", ""}}},
+		"./embedded": {Classes: long, Tests: []Test{{"TestSQL", "embedded/a_test.go", ""}}},
+		"./parts":    {Tests: []Test{{"TestUnit", "parts/a_test.go", ""}, {"TestOther", "parts/a_test.go", "heavy"}, {"TestParts", "parts/a_test.go", "heavy"}}},
 	}
 	durations, err := ParseDurations("# seconds\n10 ./clusters TestShort\n90 ./clusters TestLong\n0 ./clusters TestUnit\n0 ./clusters TestOtherUnit\n" +
 		"5 ./edited TestOld\n30 make cost\n")
 	if err != nil {
 		t.Fatal(err)
 	}
-	suites := []Suite{suite(t, "-skip=^TestHeavy$|^TestLong$/^part$ ./clusters ./edited ./embedded"), suite(t, "-cluster make cost"), suite(t, "-run=^TestParts$/^(a|b)$ ./parts")}
+	suites := []Suite{suite(t, "-class=long ./clusters ./edited ./embedded"), suite(t, "-cluster make cost"), suite(t, "-class=heavy -one=5 ./clusters ./parts")}
 	jobs, err := Plan(suites, packages, durations, []string{"edited/new_test.go", "edited/code.go", "embedded/objects/a.sql", "parts/b_test.go", "clusters/README.md", "clusters/below/a.go"})
 	const want = "[./edited TestEdited make cost ./edited TestOld ./embedded TestSQL ./clusters TestLong ./clusters TestNew ./clusters TestShort " +
 		"./clusters TestUnit and 1 more ./parts TestParts]"
@@ -119,6 +120,26 @@ func TestEveryTestRunsOnceOrIsNamed(t *testing.T) {
 	}
 }
 
+func TestEveryJobHasItsTurnAtTheFront(t *testing.T) {
+	jobs := []Job{{Package: "./edited", Tests: []string{"TestEdited"}, change: inItsFile}}
+	for i := range 200 {
+		jobs = append(jobs, Job{Package: "./a", Tests: []string{fmt.Sprint("Test", i)}, change: elsewhere})
+	}
+	early := map[string]bool{}
+	for turn := range uint(lots) {
+		order := slices.Clone(jobs)
+		if Rotate(order, turn); order[0].change != inItsFile {
+			t.Errorf("in turn %d, %v starts before the changed test", turn, order[0])
+		}
+		for _, job := range order[:len(order)/2] {
+			early[job.String()] = true
+		}
+	}
+	if len(early) != len(jobs) {
+		t.Errorf("only %d of %d jobs were ever in the first half", len(early), len(jobs))
+	}
+}
+
 func TestPlacesAreKeptForClusters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		other, cluster := Job{Expected: 2 * time.Minute}, Job{Cluster: true, Expected: time.Minute}
@@ -148,16 +169,31 @@ func TestReadPackages(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Chdir(root)
-	packages, err := ReadPackages([]Suite{suite(t, "./test/queue ./test/network")})
+	packages, err := ReadPackages()
 	if err != nil {
 		t.Fatal(err)
 	}
 	own, network := packages["./test/queue"], packages["./test/network"]
-	if own.Cluster || !slices.Contains(own.Tests, Test{t.Name(), "test/queue/queue_test.go"}) {
+	if own.Cluster || !slices.Contains(own.Tests, Test{t.Name(), "test/queue/queue_test.go", ""}) || own.Classes != nil {
 		t.Errorf("this package is read as %+v", own)
 	}
 	if !network.Cluster || slices.ContainsFunc(network.Tests, func(test Test) bool { return test.Name == "TestMain" }) {
 		t.Errorf("test/network is read as %+v", network)
+	}
+	for _, c := range []struct{ class, pkg, runs, leaves string }{
+		{"long", "./replication/catalog", "TestDDL", "TestFence"},
+		{"long", "./sidecar/gateway", "TestCrowdWaitsForLeader", "TestGateway"},
+		{"long", "./test/cluster", "TestOperations", "TestRunbooks"},
+		{"heavy", "./test/cluster", "TestRunbooks", "TestOperations"},
+		{"generated", "./test/decoding", "TestDecoding", "TestReusedCatalogRows"},
+	} {
+		chosen := suite(t, "-class="+c.class+" "+c.pkg).chosen(packages)[c.pkg]
+		has := func(name string) bool {
+			return slices.ContainsFunc(chosen, func(test Test) bool { return test.Name == name })
+		}
+		if !has(c.runs) || has(c.leaves) {
+			t.Errorf("the class %s should have %s of %s, and not %s", c.class, c.runs, c.pkg, c.leaves)
+		}
 	}
 	text, err := os.ReadFile(filepath.Join("test", "queue", "durations.txt"))
 	if err != nil {

@@ -3,6 +3,8 @@ package queue
 import (
 	"fmt"
 	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -11,17 +13,16 @@ type Suite struct {
 	Packages []string
 	Command  []string
 	Env      []string // Env has NAME=VALUE for each variable that is added to the environment.
-	Run      string   // Run is go test's -run. The tests that it chooses in a package stay one job.
-	Skip     string   // Skip is go test's -skip.
-	Short    bool
-	Cluster  bool // Cluster says that the command starts clusters. A package shows that by its imports.
+	Class    string   // Class chooses the tests of the packages; see package skip. Empty means all tests.
+	OneOf    *int     // OneOf, if set, keeps only one of the chosen tests: the one that is reached by counting round them this far.
+	Cluster  bool     // Cluster says that the command starts clusters. A package shows that by its imports.
 }
 
 var variable = regexp.MustCompile(`^[A-Z_]+=`)
 
 // ParseSuite reads a suite from words that are separated by spaces:
 //
-//	[NAME=VALUE…] [-run=PATTERN] [-skip=PATTERN] [-short] ./PACKAGE…
+//	[NAME=VALUE…] [-class=CLASS] [-one=NUMBER] ./PACKAGE…
 //	[NAME=VALUE…] [-cluster] PROGRAM [ARGUMENT…]
 func ParseSuite(text string) (Suite, error) {
 	var s Suite
@@ -32,12 +33,14 @@ func ParseSuite(text string) (Suite, error) {
 			s.Command = append(s.Command, word)
 		case variable.MatchString(word):
 			s.Env = append(s.Env, word)
-		case name == "-run":
-			s.Run = value
-		case name == "-skip":
-			s.Skip = value
-		case word == "-short":
-			s.Short = true
+		case name == "-class":
+			s.Class, s.Env = value, append(s.Env, "QUORATE_TESTS="+value)
+		case name == "-one":
+			turn, err := strconv.Atoi(value)
+			if err != nil || turn < 0 {
+				return s, fmt.Errorf("suite %q: %s needs a number", text, name)
+			}
+			s.OneOf = &turn
 		case word == "-cluster":
 			s.Cluster = true
 		case strings.HasPrefix(word, "./"):
@@ -51,21 +54,30 @@ func ParseSuite(text string) (Suite, error) {
 	if (s.Packages == nil) == (s.Command == nil) {
 		return s, fmt.Errorf("suite %q: name either packages or a command", text)
 	}
-	for _, pattern := range []string{s.Run, s.Skip} {
-		if _, err := regexp.Compile(pattern); err != nil {
-			return s, fmt.Errorf("suite %q: %w", text, err)
-		}
-	}
 	return s, nil
 }
 
-// chooses reports whether a test runs, as a whole or in part. In a pattern, a slash begins the name of a subtest.
-func (s Suite) chooses(test string) bool {
-	if s.Skip != "" && regexp.MustCompile(s.Skip).MatchString(test) {
-		return false
+// chosen returns the tests of the suite, by package.
+func (s Suite) chosen(packages map[string]Package) map[string][]Test {
+	tests, count := map[string][]Test{}, 0
+	for _, name := range s.Packages {
+		p := packages[name]
+		for _, test := range p.Tests {
+			if s.Class == "" || test.Class == s.Class || test.Class == "" && slices.Contains(p.Classes, s.Class) {
+				tests[name] = append(tests[name], test)
+				count++
+			}
+		}
 	}
-	return regexp.MustCompile(subtests.ReplaceAllString(s.Run, "")).MatchString(test)
+	if s.OneOf == nil || count == 0 {
+		return tests
+	}
+	at := *s.OneOf % count
+	for _, name := range s.Packages {
+		if at < len(tests[name]) {
+			return map[string][]Test{name: {tests[name][at]}}
+		}
+		at -= len(tests[name])
+	}
+	return nil
 }
-
-// subtests matches the part of a pattern that chooses subtests, in the forms /^name$ and /^(one|other)$.
-var subtests = regexp.MustCompile(`/\^[^$]*\$`)

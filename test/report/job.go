@@ -2,7 +2,6 @@ package main
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -107,8 +106,8 @@ func (r *jobRunner) link(pkg string) (string, error) {
 
 func (r *jobRunner) runTests(job queue.Job, program string) outcome {
 	cmd := exec.Command(r.test2json, "-t", "-p", queue.ImportPath(job.Package), r.self, "measure", program,
-		"-test.v=test2json", "-test.paniconexit0", "-test.timeout="+jobTimeout.String(), fmt.Sprint("-test.short=", job.Suite.Short),
-		"-test.run="+cmp.Or(job.Suite.Run, "^("+strings.Join(job.Tests, "|")+")$"), "-test.skip="+job.Suite.Skip)
+		"-test.v=test2json", "-test.paniconexit0", "-test.timeout="+jobTimeout.String(),
+		"-test.run=^("+strings.Join(job.Tests, "|")+")$")
 	if job.Cluster {
 		cmd.Args = append(cmd.Args, "-test.parallel=1") // The queue counts the job as one cluster.
 	}

@@ -14,6 +14,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -29,6 +30,8 @@ func runQueue(out io.Writer, args []string) error {
 	results := flags.String("results", "bin/results", "the directory for the events of the tests")
 	since := flags.String("since", "HEAD", "the tests that have changed since this commit run first")
 	record := flags.Bool("record", false, "write the durations into "+durationsFile)
+	turn := flags.Uint("turn", 0, "with -within: a number that decides which jobs start first")
+	list := flags.Bool("list", false, "only print the tests, in the order of their jobs")
 	var limits queue.Limits
 	flags.IntVar(&limits.Clusters, "clusters", 3, "how many clusters run at once, beside one other job")
 	flags.DurationVar(&limits.Within, "within", 0, "start no job that would end later than this; 0: no limit")
@@ -47,6 +50,13 @@ func runQueue(out io.Writer, args []string) error {
 	jobs, err := plan(flags.Args(), durations, *since)
 	if err != nil {
 		return err
+	}
+	if limits.Within != 0 {
+		queue.Rotate(jobs, *turn)
+	}
+	if *list {
+		printTests(out, jobs)
+		return nil
 	}
 	runner, err := newJobRunner(*results)
 	if err != nil {
@@ -83,6 +93,14 @@ func runQueue(out io.Writer, args []string) error {
 		}
 	}
 	return err
+}
+
+func printTests(out io.Writer, jobs []queue.Job) {
+	for _, job := range jobs {
+		for _, e := range eventsOf(job, "") {
+			fmt.Fprintln(out, strings.TrimSpace(e.Package+" "+e.Test))
+		}
+	}
 }
 
 // writeMissing writes the events that no test program has written, so that the summary names and counts all tests. Those of a job
@@ -130,7 +148,7 @@ func plan(texts []string, durations queue.Durations, since string) ([]queue.Job,
 		}
 		suites = append(suites, s)
 	}
-	packages, err := queue.ReadPackages(suites)
+	packages, err := queue.ReadPackages()
 	if err != nil {
 		return nil, err
 	}

@@ -42,7 +42,7 @@ func (s *Server) Location(address, prefix string) string {
 // Start installs SeaweedFS if that is needed, and returns when its bucket takes objects.
 func Start(t testing.TB) *Server {
 	t.Helper()
-	skip.IfShort(t, "starts SeaweedFS")
+	skip.Needs(t, "SeaweedFS")
 	program, dir := install(t), t.TempDir()
 	s := &Server{CredentialsFile: filepath.Join(dir, "credentials")}
 	identities := filepath.Join(dir, "s3.json")

@@ -7,6 +7,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
+	"quorate/test/skip"
 )
 
 // A server has up to two further databases. The model keeps the content of each like one more schema, behind those
@@ -82,7 +83,7 @@ func (s *shard) replayFurther(t *task, entries []paxosgroup.Delivered) (behind p
 // TestDatabasesUnderFaults is TestShardsUnderFaults with further databases: see doc.go.
 func TestDatabasesUnderFaults(t *testing.T) {
 	n := 60
-	if testing.Short() {
+	if skip.Brief() {
 		n = 6
 	}
 	n, total := runShardSeeds(t, n, withDatabases)

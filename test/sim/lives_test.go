@@ -9,6 +9,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/peer"
 	"quorate/paxosgroup/slotlog/simdisk"
+	"quorate/test/skip"
 )
 
 // standing is what the sidecar records about a host's own life and those of the others,
@@ -199,7 +200,7 @@ func (c *chaos) recognised(h *host, start, flushed uint64) bool {
 // to recognise that. They must recognise it, and must not suspect any other host.
 func TestRolledBackDisk(t *testing.T) {
 	n := 120
-	if testing.Short() {
+	if skip.Brief() {
 		n = 10
 	}
 	n = min(n, *simSeeds)

@@ -3,6 +3,8 @@ package sim
 import (
 	"testing"
 	"time"
+
+	"quorate/test/skip"
 )
 
 const (
@@ -28,7 +30,7 @@ func (p *shardPlan) drawPieces(w *world) {
 // TestPiecesUnderFaults is TestShardsUnderFaults with transactions that are sent while they run: see doc.go.
 func TestPiecesUnderFaults(t *testing.T) {
 	n := 60
-	if testing.Short() {
+	if skip.Brief() {
 		n = 6
 	}
 	n, total := runShardSeeds(t, n, withPieces)

@@ -12,6 +12,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/cluster/placement"
+	"quorate/test/skip"
 )
 
 // shardPlan is what a seed decides before its run begins.
@@ -614,7 +615,7 @@ func TestShardsInNarrowPlans(t *testing.T) {
 // TestShardsUnderFaults runs packages ledger, role and placement: see doc.go.
 func TestShardsUnderFaults(t *testing.T) {
 	n := 100
-	if testing.Short() {
+	if skip.Brief() {
 		n = 10
 	}
 	n, total := runShardSeeds(t, n, nil)

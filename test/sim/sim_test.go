@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
+	"quorate/test/skip"
 )
 
 var (
@@ -55,7 +56,7 @@ func TestSafetyUnderFaults(t *testing.T) {
 	if *simSeed != 0 {
 		from, n = *simSeed, 1
 	}
-	if testing.Short() {
+	if skip.Brief() {
 		n = min(n, 40)
 	}
 	total, steps, failed, seeds, slowest := map[string]int{}, 0, 0, 0, time.Duration(0)
@@ -108,7 +109,7 @@ func TestSafetyUnderFaults(t *testing.T) {
 
 // seedsOf returns n, or a quarter of n, rounded up, in a short run.
 func seedsOf(n int) int {
-	if testing.Short() {
+	if skip.Brief() {
 		return (n + 3) / 4
 	}
 	return n

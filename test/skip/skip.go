@@ -1,5 +1,7 @@
-// Package skip is the one way to leave a test out. It says NOT RUN, which the summary of each
-// make target repeats. With CI=true the test fails instead, unless allowedInCI has the reason.
+// Package skip is the one way to leave a test out.
+//
+// A test's Class says which runs include it. A test that cannot run although its run includes it calls Because. That says
+// NOT RUN, which the summary of each make target repeats. With CI=true the test fails instead, unless allowedInCI has the reason.
 package skip
 
 import (
@@ -42,14 +44,5 @@ func Because(t testing.TB, reason Reason, detail string, args ...any) {
 		t.Fatalf("CI must run this test, but %s", why)
 	} else {
 		t.Skipf("NOT RUN: %s", why)
-	}
-}
-
-// IfShort leaves a test out under -short. The summary does not name it, because another target
-// runs the same package in full.
-func IfShort(t testing.TB, why string) {
-	t.Helper()
-	if testing.Short() {
-		t.Skipf("not under -short: %s", why)
 	}
 }

@@ -12,6 +12,7 @@ cd "$(dirname "$0")/../.."
 	echo "usage: run.sh RESULTS short|full MAJOR…" >&2
 	exit 2
 }
+export QUORATE_TESTS=all
 results=$1 set=$2
 shift 2
 

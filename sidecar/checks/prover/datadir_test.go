@@ -14,7 +14,7 @@ import (
 
 // A spare that is used gives a few blocks back. The disk is full all the same.
 func TestDiskStaysFullWhenASpareIsUsed(t *testing.T) {
-	skip.IfShort(t, "it mounts a disk")
+	skip.Unless(t, skip.Long) // It mounts a disk.
 	if os.Geteuid() != 0 {
 		skip.Because(t, skip.NoRoot, "it mounts a disk")
 	}

@@ -84,7 +84,7 @@ func TestSlowLogin(t *testing.T) {
 // TestSlowDial: a connection that takes long is waited for while the server answers other
 // log-ins, and no longer than dialSilent after that.
 func TestSlowDial(t *testing.T) {
-	skip.IfShort(t, "it waits for more than ten seconds")
+	skip.Unless(t, skip.Long) // It waits for more than ten seconds.
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0") // never answers the request for TLS
 	if err != nil {

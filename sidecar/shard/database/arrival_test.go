@@ -8,11 +8,13 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
 	"quorate/sidecar/shard/monitor"
+	"quorate/test/skip"
 )
 
 // A direct connection may take the name just before the gateway's command, which then fails. If its COMMIT did not wait, its
 // client has had success, and the database must stay.
 func TestOnlyTheGatewaysDatabaseIsGivenUp(t *testing.T) {
+	skip.Unless(t, skip.Quick)
 	server := postgrestest.Start(t, nil)
 	first, direct, gateway := postgrestest.Connect(t, server, "postgres"), postgrestest.Connect(t, server, "postgres"), postgrestest.Connect(t, server, "postgres")
 	s := NewSet(Config{Monitor: new(monitor.Monitor), DataDir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})

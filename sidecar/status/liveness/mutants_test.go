@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"quorate/test/overlay"
+	"quorate/test/skip"
 )
 
 // mutants are deliberate bugs in monitor.go. ON switches one on.
@@ -28,16 +29,22 @@ var mutants = []struct{ name, before, after string }{
 	{"a hanging log disk still counts as a vote", "\tcase m.Overdue(LogDisk):", "\tcase !ON && m.Overdue(LogDisk):"},
 }
 
-// TestMutants checks that TestGeneratedHistories catches each bug. A short run only checks that they fit the source.
-func TestMutants(t *testing.T) {
+// applyMutants puts all bugs into the source, and returns the declarations of the variables that switch them on.
+func applyMutants(t *testing.T) (*overlay.Overlay, string) {
 	o, switches := overlay.New(t, "."), ""
 	for i, m := range mutants {
 		o.Apply(m.name, overlay.Edit{File: "monitor.go", Before: m.before, After: m.after}, fmt.Sprint("mutant", i))
 		switches += fmt.Sprintf("var mutant%d = os.Getenv(\"QUORATE_MUTANT\") == \"%[1]d\"\n", i)
 	}
-	if testing.Short() {
-		return
-	}
+	return o, switches
+}
+
+func TestMutantsFit(t *testing.T) { applyMutants(t) }
+
+// TestMutants checks that TestGeneratedHistories catches each bug.
+func TestMutants(t *testing.T) {
+	skip.Unless(t, skip.Long)
+	o, switches := applyMutants(t)
 	dir := t.TempDir()
 	binary := filepath.Join(dir, "liveness.test")
 	o.Build(dir, "import \"os\"\n\n"+switches, binary, "test", "-c", ".")

@@ -96,9 +96,9 @@ func run(binary string, number int, from uint64, n int) (verdict, error) {
 }
 
 // TestMutantsApply checks that every bug of the table still fits the sources and, unless the run
-// is short, that the result compiles.
+// is brief, that the result compiles.
 func TestMutantsApply(t *testing.T) {
-	if testing.Short() {
+	if skip.Brief() {
 		applyMutants(t)
 		return
 	}
@@ -107,7 +107,8 @@ func TestMutantsApply(t *testing.T) {
 
 // TestMutants checks that the simulator catches every bug of the table.
 func TestMutants(t *testing.T) {
-	skip.IfShort(t, "builds a binary and runs it for each of the mutants")
+	skip.Unless(t, skip.Release)
+	skip.Needs(t, "a second simulator")
 	binary := buildMutants(t, t.TempDir())
 	verdicts := make([]verdict, len(table))
 	var waiting sync.WaitGroup

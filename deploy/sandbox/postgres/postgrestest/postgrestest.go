@@ -1,5 +1,5 @@
 // Package postgrestest starts a real PostgreSQL server for one test, or for all of
-// a package, and destroys it afterwards. Under go test -short it skips the test instead.
+// a package, and destroys it afterwards. It skips the test instead if the run does not include it; see package skip.
 package postgrestest
 
 import (
@@ -10,6 +10,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -23,11 +24,22 @@ import (
 	"quorate/test/skip"
 )
 
-// SkipIfShort skips a test that needs PostgreSQL under -short, which runs without it.
+// SkipIfShort says that a test needs PostgreSQL. It skips the test under -short, and in a run that lacks the test's class.
+// It fails the test if the machine has no PostgreSQL.
 func SkipIfShort(t testing.TB) {
 	t.Helper()
-	skip.IfShort(t, "needs PostgreSQL")
+	skip.Needs(t, "PostgreSQL")
+	if installed.Load() {
+		return
+	}
+	if _, err := postgres.BinDir(); err != nil {
+		t.Fatalf("%v\nRun make setup to install PostgreSQL, or go test -short ./... for the tests that do without it.", err)
+	}
+	installed.Store(true)
 }
+
+// installed is true once the programs of PostgreSQL have been found.
+var installed atomic.Bool
 
 // Start runs a new server with the given extra settings until the test ends.
 func Start(t testing.TB, settings map[string]string) *postgres.Server {

@@ -1,0 +1,6 @@
+package decoding
+
+import "quorate/test/skip"
+
+// The clusters of this package take minutes of processor time each.
+func init() { skip.Package(skip.Release) }
