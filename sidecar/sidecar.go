@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	"quorate/paxosgroup"
+	"quorate/replication/pgsession"
 	"quorate/sidecar/checks/profile"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/cluster/sidecarpb"
@@ -56,6 +57,7 @@ const unattendedMax = 5 * time.Second
 // cannot continue.
 func Run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	log = log.With("region", cfg.Region)
+	pgsession.LogEndedTo(log)
 	fdstore.Inherit(unattendedMax)
 	takeServerStops(cfg.DataDir) // it was meant for an earlier process
 	var adoptionFailed time.Time

@@ -112,7 +112,7 @@ func (b *build) run(ctx context.Context, cfg Config) error {
 	err = b.watch(ctx, ended, func() (sight, error) { return look(lasting, watcher, pid, b.hiddenName(), cfg.ReplayName) })
 	if !errors.Is(err, errEnded) {
 		defer time.AfterFunc(endWithin, abort).Stop()
-		if _, failed := watcher.Exec(lasting, "SELECT pg_terminate_backend($1)", int32(pid)); failed != nil {
+		if _, failed := pgsession.TerminateOwn(lasting, watcher.PgConn(), "SELECT $1::int AS pid", fmt.Sprint(pid)); failed != nil {
 			abort()
 		}
 		<-ended

@@ -20,10 +20,13 @@ const (
 // inherit takes over from an earlier process, whose builds the server would continue.
 func (b *Builder) inherit(ctx context.Context) error {
 	return b.withConn(ctx, func(conn *pgx.Conn) error {
-		var found bool
-		err := conn.QueryRow(ctx, `SELECT count(pg_terminate_backend(a.pid, $1)) > 0 OR EXISTS (SELECT FROM quorate.hidden_indexes('{}')) FROM pg_stat_activity a
-			WHERE a.application_name = current_setting('application_name') AND a.usename = session_user AND a.datname = current_database()
-			  AND a.backend_type = 'client backend' AND a.pid <> pg_backend_pid()`, endWithin.Milliseconds()).Scan(&found)
+		builds, err := pgsession.Terminate(ctx, conn.PgConn(), pgsession.Termination{Reason: pgsession.ForSidecar, Caution: pgsession.Never, Wait: endWithin,
+			Of: `SELECT a.pid FROM pg_stat_activity a WHERE a.application_name = current_setting('application_name') AND a.usename = session_user
+				AND a.datname = current_database() AND a.backend_type = 'client backend'`})
+		found := len(builds) > 0
+		if err == nil && !found {
+			err = conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM quorate.hidden_indexes('{}'))").Scan(&found)
+		}
 		if err != nil {
 			return fmt.Errorf("look for earlier index builds: %w", err)
 		}

@@ -7,12 +7,13 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/ownname"
+	"quorate/replication/pgsession"
 )
 
 // alterers selects the clients, in any database, whose transaction may have changed the row of
 // database $1 in pg_database, or its settings. GRANT keeps no lock on the catalog, so the row's xmax
 // has to tell. If that is a subtransaction, its transaction is the next older one, or older still.
-const alterers = `SELECT a.pid, a.backend_start, a.backend_type FROM pg_stat_activity a
+const alterers = `SELECT a.pid FROM pg_stat_activity a
 	WHERE a.backend_xid IS NOT NULL AND a.backend_type NOT IN (` + serversOwn + `)
 	  AND NOT (` + ownname.Session + ` AND a.usename = session_user)
 	  AND (a.pid = (SELECT o.pid FROM pg_stat_activity o, pg_database d WHERE d.datname = $1 AND d.xmax <> '0'
@@ -35,10 +36,10 @@ func EndAlterers(ctx context.Context, conn *pgx.Conn, database string) (int, err
 		return 0, nil
 	}
 	// The database is open, so newer sessions might never cease to come.
-	if _, err := endSessions(ctx, conn, database, "a.wait_event IS DISTINCT FROM 'SyncRep' AND a.backend_start < to_timestamp("+now+") AND a.pid NOT IN (SELECT pid FROM ("+alterers+") t)"); err != nil {
+	if _, err := endSessions(ctx, conn, pgsession.ForClosedDatabase, database, "a.wait_event IS DISTINCT FROM 'SyncRep' AND a.backend_start < to_timestamp("+now+") AND a.pid NOT IN (SELECT pid FROM ("+alterers+") t)"); err != nil {
 		return fail(err)
 	}
-	found, err := signal(ctx, conn, signalEach+" FROM ("+alterers+" OFFSET 0) t, "+nameOfEach, database)
+	found, err := signal(ctx, conn, pgsession.ForClosedDatabase, alterers, database)
 	if err != nil {
 		return fail(err)
 	}

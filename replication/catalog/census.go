@@ -202,7 +202,7 @@ func (c *Committed) EndLockers(ctx context.Context, database uint32) error {
 }
 
 // holders selects the sessions that keep all others from entering a database, because they drop, rename or copy it.
-const holders = `SELECT a.pid, a.backend_start, a.backend_type FROM pg_locks l JOIN pg_stat_get_activity(NULL) a ON a.pid = l.pid
+const holders = `SELECT a.pid FROM pg_locks l JOIN pg_stat_get_activity(NULL) a ON a.pid = l.pid
 	WHERE l.locktype = 'object' AND l.classid = 'pg_database'::regclass AND l.objid = $1::text::oid AND l.mode IN ('ShareLock', 'AccessExclusiveLock') AND l.granted`
 
 // IsHeld reports whether a database has such a session.
@@ -215,7 +215,7 @@ func IsHeld(ctx context.Context, conn *pgx.Conn, database uint32) (held bool, er
 
 // EndHolders terminates these sessions. It does not wait for their end.
 func EndHolders(ctx context.Context, conn *pgx.Conn, database uint32) error {
-	if _, err := signal(ctx, conn, signalEach+" FROM ("+holders+" OFFSET 0) t, "+nameOfEach, fmt.Sprint(database)); err != nil {
+	if _, err := signal(ctx, conn, pgsession.ForDatabaseCommand, holders, fmt.Sprint(database)); err != nil {
 		return fmt.Errorf("terminate the sessions that have locked a database: %w", err)
 	}
 	return nil
@@ -247,7 +247,7 @@ func UseOf(ctx context.Context, conn *pgx.Conn, database, process uint32) (u Use
 
 // EndClients terminates the sessions of clients in a database that stays open, and returns when there is none.
 func EndClients(ctx context.Context, conn *pgx.Conn, database string) error {
-	if _, err := endSessions(ctx, conn, database, everyClient); err != nil {
+	if _, err := endSessions(ctx, conn, pgsession.ForDatabaseCommand, database, everyClient); err != nil {
 		return fmt.Errorf("terminate the client sessions: %w", err)
 	}
 	return nil
@@ -255,8 +255,8 @@ func EndClients(ctx context.Context, conn *pgx.Conn, database string) error {
 
 // EndOwnSessions terminates the sidecar's sessions in a database to which conn is not connected. It does not wait for their end.
 func EndOwnSessions(ctx context.Context, conn *pgx.Conn, database string) error {
-	_, err := conn.Exec(ctx, `SELECT pg_terminate_backend(a.pid) FROM pg_stat_activity a
-		WHERE a.datname = $1 AND `+ownname.Session+` AND a.usename = session_user AND a.wait_event IS DISTINCT FROM 'SyncRep'`, database)
+	const own = `SELECT a.pid FROM pg_stat_activity a WHERE a.datname = $1 AND ` + ownname.Session + ` AND a.usename = session_user AND a.wait_event IS DISTINCT FROM 'SyncRep'`
+	_, err := pgsession.Terminate(ctx, conn.PgConn(), pgsession.Termination{Reason: pgsession.ForDatabaseCommand, Of: own, Args: []string{database}, Caution: pgsession.Never})
 	if err != nil {
 		return fmt.Errorf("end the sidecar's sessions in database %s: %w", database, err)
 	}

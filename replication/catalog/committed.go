@@ -17,6 +17,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/globals"
 	"quorate/replication/ownname"
+	"quorate/replication/pgsession"
 	"quorate/tick"
 )
 
@@ -104,8 +105,8 @@ func (c *Committed) Settle(ctx context.Context) (waiting []uint64, ended int, er
 			return nil, ended, fmt.Errorf("the transactions %v may have committed, and their sessions do not end", busy)
 		}
 		if time.Since(begun) > committedWithin {
-			query := signalEach + " FROM (SELECT * FROM (" + undecided + ") u WHERE u.xid = ANY ($1::text::bigint[]) OFFSET 0) t, " + nameOfEach
-			found, err := signal(ctx, c.Exporter, query, "{"+joinXids(busy)+"}")
+			query := "SELECT u.pid FROM (" + undecided + ") u WHERE u.xid = ANY ($1::text::bigint[])"
+			found, err := signal(ctx, c.Exporter, pgsession.ForRoles, query, "{"+joinXids(busy)+"}")
 			if err != nil {
 				return nil, ended, fmt.Errorf("end sessions that may have committed: %w", err)
 			}
@@ -120,8 +121,8 @@ func (c *Committed) Settle(ctx context.Context) (waiting []uint64, ended int, er
 // End terminates the sessions that wait with these commits, and returns when they are gone.
 func (c *Committed) End(ctx context.Context, xids []uint64) error {
 	for {
-		query := signalEach + " FROM (SELECT * FROM (" + waitingCommits + ") w WHERE w.xid = ANY ($1::text::bigint[]) OFFSET 0) t, " + nameOfEach
-		found, err := signal(ctx, c.Exporter, query, "{"+joinXids(xids)+"}")
+		query := "SELECT w.pid FROM (" + waitingCommits + ") w WHERE w.xid = ANY ($1::text::bigint[])"
+		found, err := signal(ctx, c.Exporter, pgsession.ForRoles, query, "{"+joinXids(xids)+"}")
 		if err != nil {
 			return fmt.Errorf("end sessions that have changed roles or settings: %w", err)
 		}
@@ -233,7 +234,7 @@ func (c *Committed) awaitSenders(ctx context.Context) error {
 			return err
 		}
 		if time.Since(begun) > sendersWithin {
-			if _, err := signal(ctx, c.Exporter, signalEach+" "+senders+", "+nameOfEach, database); err != nil {
+			if _, err := signal(ctx, c.Exporter, pgsession.ForRoles, "SELECT t.pid "+senders, database); err != nil {
 				return err
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/ownname"
+	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
 	"quorate/tick"
 )
@@ -84,7 +85,7 @@ func EndDraws(ctx context.Context, conn *pgx.Conn, of Schemas) (int, error) {
 	if err := resetLogged(ctx, conn, sequences); err != nil {
 		return 0, fail(err)
 	}
-	ended, err := endSessions(ctx, conn, conn.Config().Database, drawing(of))
+	ended, err := endSessions(ctx, conn, pgsession.ForNextval, conn.Config().Database, drawing(of))
 	if err != nil || ended == 0 {
 		return ended, err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
 	"quorate/tick"
 )
@@ -75,7 +76,7 @@ func openFence(ctx context.Context, conn *pgx.Conn, statement, shard string, cou
 		case !IsLocked(err):
 			return fail(err)
 		}
-		if _, err := endSessions(ctx, conn, conn.Config().Database, holdersOfFence); err != nil {
+		if _, err := endSessions(ctx, conn, pgsession.ForFence, conn.Config().Database, holdersOfFence); err != nil {
 			return fail(err)
 		}
 	}
@@ -154,7 +155,7 @@ func CloseFence(ctx context.Context, conn *pgx.Conn, shard string, counter, repl
 			}
 			continue
 		}
-		if _, err := endSessions(ctx, conn, conn.Config().Database, holdersOfFence); err != nil {
+		if _, err := endSessions(ctx, conn, pgsession.ForFence, conn.Config().Database, holdersOfFence); err != nil {
 			return fail(err)
 		}
 	}
@@ -216,7 +217,7 @@ func TerminateWriters(ctx context.Context, conn *pgx.Conn, spared ...uint32) (in
 			return 0, err
 		}
 	}
-	n, err := endSessions(ctx, conn, conn.Config().Database, which)
+	n, err := endSessions(ctx, conn, pgsession.ForFence, conn.Config().Database, which)
 	if err != nil {
 		return n, fmt.Errorf("terminate the writing sessions: %w", err)
 	}
@@ -236,7 +237,7 @@ func TerminateClients(ctx context.Context, conn *pgx.Conn, database string) (int
 		if err != nil {
 			return ended, fail(err)
 		}
-		n, err := endSessions(ctx, conn, database, everyClient, func() error { return releaseWaiters(ctx, conn, database) })
+		n, err := endSessions(ctx, conn, pgsession.ForClosedDatabase, database, everyClient, func() error { return releaseWaiters(ctx, conn, database) })
 		ended += n
 		if err != nil {
 			return ended, fail(err)

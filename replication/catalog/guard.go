@@ -155,7 +155,7 @@ func guard(ctx context.Context, conn, other *pgx.Conn, name, replicated string, 
 			return err
 		})
 		if IsLocked(err) && inTheWay != "" {
-			if _, err := endSessions(ctx, conn, name, inTheWay); err != nil {
+			if _, err := endSessions(ctx, conn, pgsession.ForLocalDatabase, name, inTheWay); err != nil {
 				return found, fmt.Errorf("end the sessions that write: %w", err)
 			}
 			continue

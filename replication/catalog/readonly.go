@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/globals"
+	"quorate/replication/pgsession"
 )
 
 // A change of role switches default_transaction_read_only, with ALTER SYSTEM and a reload. But the server's files belong
@@ -145,7 +146,7 @@ func endReadOnlySessions(ctx context.Context, conn *pgx.Conn) error {
 	earlier := "a.backend_type = 'client backend' AND a.backend_xid IS NULL AND a.backend_start < '" + now.UTC().Format(time.RFC3339Nano) + "'"
 	for _, database := range databases {
 		if err == nil {
-			_, err = endSessions(ctx, conn, database, earlier)
+			_, err = endSessions(ctx, conn, pgsession.ForReadOnlyDefault, database, earlier)
 		}
 	}
 	if err != nil {

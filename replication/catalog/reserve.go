@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/pgsession"
 )
 
 // A new or emptied server has no fence until it gets its copy of the database. So that it acknowledges nothing
@@ -35,7 +37,7 @@ func Reserve(ctx context.Context, conn *pgx.Conn, database, standby string) erro
 	if err := commitAllLocally(ctx, conn, both); err != nil {
 		return fmt.Errorf("make database %s read-only: %w", database, err)
 	}
-	if _, err := endSessions(ctx, conn, database, "a.backend_type = 'client backend'"); err != nil {
+	if _, err := endSessions(ctx, conn, pgsession.ForReplacement, database, "a.backend_type = 'client backend'"); err != nil {
 		return fmt.Errorf("end the sessions of database %s: %w", database, err)
 	}
 	return nil
@@ -69,7 +71,7 @@ func EndWaitingBeside(ctx context.Context, conn *pgx.Conn, database string) (end
 		return 0, err
 	}
 	for _, other := range others {
-		n, err := endSessions(ctx, conn, other, waits)
+		n, err := endSessions(ctx, conn, pgsession.ForUnconfirmable, other, waits)
 		if ended += n; err != nil {
 			return ended, err
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"quorate/replication/ownname"
+	"quorate/replication/pgsession"
 	"quorate/tick"
 )
 
@@ -31,9 +32,9 @@ func (c *Committed) RoleWriters(ctx context.Context) (xids []uint64, err error) 
 // EndTransactions terminates the sessions of clients that are in one of these transactions, whether
 // it has committed or not. It returns their number when they are gone.
 func (c *Committed) EndTransactions(ctx context.Context, xids []uint64) (ended int, err error) {
-	query := signalEach + " FROM (SELECT * FROM (" + clientTransactions + ") c WHERE c.xid = ANY ($1::text::bigint[]) OFFSET 0) t, " + nameOfEach
+	query := "SELECT c.pid FROM (" + clientTransactions + ") c WHERE c.xid = ANY ($1::text::bigint[])"
 	for begun := time.Now(); time.Since(begun) < committedWithin; {
-		found, err := signal(ctx, c.Exporter, query, "{"+joinXids(xids)+"}")
+		found, err := signal(ctx, c.Exporter, pgsession.ForRoles, query, "{"+joinXids(xids)+"}")
 		if err != nil {
 			return ended, fmt.Errorf("end sessions that have changed roles or settings: %w", err)
 		}

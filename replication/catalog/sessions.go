@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -46,14 +45,14 @@ const isGone = `CASE WHEN t.parting THEN ` + hasNoticedSignal + ` ELSE false END
 //
 // Background workers of some extensions ignore signals while they wait for synchronous
 // replication. If sessions are left after stuckAfter, each function in stuck is called.
-func endSessions(ctx context.Context, conn *pgx.Conn, database, which string, stuck ...func() error) (int, error) {
+func endSessions(ctx context.Context, conn *pgx.Conn, why pgsession.Reason, database, which string, stuck ...func() error) (int, error) {
 	query := `WITH chosen AS (` + candidates + which + `),
 		everybody AS (` + candidates + `EXISTS (SELECT FROM chosen t WHERE t.waits AND NOT (t.parting AND ` + isSignalled + `))),
-		to_end AS (SELECT * FROM (SELECT * FROM chosen UNION SELECT * FROM everybody) t WHERE NOT ` + isGone + `)` + signalEach + `
-		  FROM to_end t, ` + nameOfEach + ` WHERE NOT t.waits OR NOT EXISTS (SELECT FROM to_end o WHERE NOT o.waits)`
+		to_end AS (SELECT * FROM (SELECT * FROM chosen UNION SELECT * FROM everybody) t WHERE NOT ` + isGone + `)
+		SELECT t.pid FROM to_end t WHERE NOT t.waits OR NOT EXISTS (SELECT FROM to_end o WHERE NOT o.waits)`
 	ended := map[string]bool{}
 	for begun := time.Now(); ; {
-		found, err := signal(ctx, conn, query, database)
+		found, err := signal(ctx, conn, why, query, database, pgsession.Signalled().Array())
 		for _, session := range found {
 			ended[session] = true
 		}
@@ -94,11 +93,8 @@ func releaseWaiters(ctx context.Context, conn *pgx.Conn, database string) error 
 	const noClientWaits = "NOT EXISTS (SELECT FROM pg_stat_activity a, LATERAL (SELECT a.pid, a.backend_start) t" +
 		" WHERE wait_event = 'SyncRep' AND backend_type = 'client backend' AND datid IN (" + globals.FurtherOIDs + ")" +
 		" AND CASE WHEN " + dropsTemporary + " THEN NOT (" + isIdle + " OR " + hasNoticedSignal + ") ELSE true END)"
-	var terminated []string
-	err := pgsession.WithSignalled(ctx, conn.PgConn(), func(signalled *pgsession.Signalled) error {
-		terminated = signalled.Names()
-		return conn.QueryRow(ctx, "SELECT current_setting('synchronous_standby_names'), ("+left+") AND "+noClientWaits, database, terminated).Scan(&names, &waiting)
-	})
+	terminated := []string(pgsession.Signalled())
+	err := conn.QueryRow(ctx, "SELECT current_setting('synchronous_standby_names'), ("+left+") AND "+noClientWaits, database, terminated).Scan(&names, &waiting)
 	if err != nil || !waiting {
 		return err
 	}
@@ -124,7 +120,7 @@ func EndWaiting(ctx context.Context, conn *pgx.Conn) error {
 	err := conn.QueryRow(ctx, "SELECT ARRAY(SELECT DISTINCT a.datname::text FROM pg_stat_activity a WHERE a.backend_type = 'client backend' AND "+waits+")").Scan(&databases)
 	for _, database := range databases {
 		if err == nil {
-			_, err = endSessions(ctx, conn, database, "a.backend_type = 'client backend' AND "+waits)
+			_, err = endSessions(ctx, conn, pgsession.ForUnconfirmable, database, "a.backend_type = 'client backend' AND "+waits)
 		}
 	}
 	if err != nil {
@@ -136,54 +132,13 @@ func EndWaiting(ctx context.Context, conn *pgx.Conn) error {
 // SignalAll terminates all sessions of a database to which conn is not connected, those of
 // the sidecar too. It does not wait for their end, and may be called again.
 func SignalAll(ctx context.Context, conn *pgx.Conn, database string) error {
-	_, err := signal(ctx, conn, signalEach+" FROM (SELECT pid, backend_start, '' AS backend_type FROM pg_stat_activity WHERE datname = $1) t, "+nameOfEach, database)
+	_, err := pgsession.Terminate(ctx, conn.PgConn(), pgsession.Termination{Reason: pgsession.ForReplacement,
+		Of: "SELECT pid FROM pg_stat_activity WHERE datname = $1", Args: []string{database}})
 	return err
 }
 
-// signalEach and nameOfEach are the parts of a query for signal that terminate the
-// sessions t. The second column says whether a session has its signal; null: it has written, and was spared.
-const (
-	signalEach = ` SELECT s.session, CASE WHEN t.backend_type = ` + cron + ` THEN false WHEN s.session = ANY ($2::text[]) THEN true
-		WHEN $3::bool OR NOT EXISTS (SELECT FROM pg_stat_get_activity(t.pid) w WHERE w.backend_xid IS NOT NULL) THEN pg_terminate_backend(t.pid) END`
-	nameOfEach = `LATERAL (SELECT ` + pgsession.Name + ` AS session) s`
-)
-
-// signal runs a query that finds sessions and terminates those that are not in its second parameter, which has the
-// pgsession.Signalled. It returns all that it found. A session that has written may be in COMMIT, so it is terminated
-// only after pgsession.Interrupt.
-func signal(ctx context.Context, conn *pgx.Conn, query, database string) (found []string, err error) {
-	err = pgsession.WithSignalled(ctx, conn.PgConn(), func(signalled *pgsession.Signalled) (err error) {
-		var spared bool
-		if found, spared, err = signalOnce(ctx, conn, signalled, query, database, false); err != nil || !spared {
-			return err
-		}
-		done := pgsession.Interrupt(ctx)
-		more, _, err := signalOnce(ctx, conn, signalled, query, database, true)
-		done(slices.DeleteFunc(slices.Clone(more), func(session string) bool { return !signalled.Has(session) }))
-		found = slices.Compact(slices.Sorted(slices.Values(append(found, more...))))
-		return err
-	})
-	return found, err
-}
-
-// signalOnce runs the query once. Without writers it spares the sessions that have written, and reports whether there are any.
-func signalOnce(ctx context.Context, conn *pgx.Conn, signalled *pgsession.Signalled, query, database string, writers bool) (found []string, spared bool, err error) {
-	rows, err := conn.Query(ctx, query, database, signalled.Names(), writers)
-	if err != nil {
-		return nil, false, err
-	}
-	var session string
-	var terminated *bool
-	_, err = pgx.ForEachRow(rows, []any{&session, &terminated}, func() error {
-		if terminated == nil {
-			spared = true
-			return nil
-		}
-		found = append(found, session)
-		if *terminated {
-			signalled.Add(session)
-		}
-		return nil
-	})
-	return found, spared, err
+// signal terminates the sessions whose pid a query selects, except pg_cron's scheduler. It returns all that it found.
+func signal(ctx context.Context, conn *pgx.Conn, why pgsession.Reason, query string, args ...string) (found []string, err error) {
+	sessions, err := pgsession.Terminate(ctx, conn.PgConn(), pgsession.Termination{Reason: why, Of: query, Args: args, Spare: "t.backend_type = " + cron})
+	return sessions.Names(), err
 }

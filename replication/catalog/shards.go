@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
 	"quorate/tick"
 )
@@ -281,7 +282,7 @@ func (g Gate) move(ctx context.Context, conn *pgx.Conn, what, statement string, 
 			}
 			continue
 		}
-		if _, err := endSessions(ctx, conn, conn.Config().Database, g.holders()); err != nil {
+		if _, err := endSessions(ctx, conn, pgsession.ForFence, conn.Config().Database, g.holders()); err != nil {
 			return fail(err)
 		}
 	}

@@ -74,27 +74,16 @@ type waiter struct {
 // standby is an idle replication connection to a database. It has the name of the synchronous standby and sees all
 // sessions, and no stream of that name runs. It confirms as a physical standby, so that no replication slot moves.
 func ReleaseTemporaryDrops(ctx context.Context, standby *pgconn.PgConn) (tried bool, err error) {
-	var flushed pglogrepl.LSN
+	signalled := pgsession.Signalled() // before the waiters are read: only a sleep after the signal counts
+	flushed, waiters, err := readWaiters(ctx, standby)
+	tried = len(waiters) > 0 && !slices.ContainsFunc(waiters, func(w waiter) bool { return !w.drops })
 	silent := true // no waiter can answer its client
-	err = pgsession.WithSignalled(ctx, standby, func(signalled *pgsession.Signalled) (err error) {
-		var waiters []waiter
-		if flushed, waiters, err = readWaiters(ctx, standby); err != nil {
-			return err
+	for _, w := range waiters {
+		silent = silent && (w.idle || signalled.Has(w.name) && w.asleep)
+		if err == nil && tried && !w.idle && !signalled.Has(w.name) {
+			err = w.terminate(ctx, standby)
 		}
-		if tried = len(waiters) > 0 && !slices.ContainsFunc(waiters, func(w waiter) bool { return !w.drops }); !tried {
-			return nil
-		}
-		for _, w := range waiters {
-			silent = silent && (w.idle || signalled.Has(w.name) && w.asleep)
-			if !w.idle && !signalled.Has(w.name) {
-				if err := w.terminate(ctx, standby); err != nil {
-					return err
-				}
-				signalled.Add(w.name)
-			}
-		}
-		return nil
-	})
+	}
 	if err == nil && tried && silent {
 		err = confirmWithoutSlot(ctx, standby, flushed)
 	}
@@ -120,8 +109,9 @@ func readWaiters(ctx context.Context, standby *pgconn.PgConn) (flushed pglogrepl
 }
 
 func (w waiter) terminate(ctx context.Context, standby *pgconn.PgConn) error {
-	defer pgsession.Interrupt(ctx)([]string{w.name})
-	return standby.Exec(ctx, "SELECT pg_terminate_backend(t.pid) FROM pg_stat_get_activity("+w.pid+") t WHERE "+pgsession.Name+" = "+sqltext.Literal(w.name)).Close()
+	_, err := pgsession.Terminate(ctx, standby, pgsession.Termination{Reason: pgsession.ForUnconfirmable, Caution: pgsession.Always,
+		Of: "SELECT t.pid FROM pg_stat_get_activity(" + w.pid + ") t WHERE " + pgsession.Name + " = " + sqltext.Literal(w.name)})
+	return err
 }
 
 // confirmWithoutSlot reports a position in a physical stream, and ends that stream.

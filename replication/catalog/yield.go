@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/pgsession"
 	"quorate/tick"
 )
 
@@ -69,8 +70,8 @@ func yield(ctx context.Context, conn *pgx.Conn, statement, holders string, p Pat
 		case err != nil:
 			return err
 		case busy.Committing == 0 && busy.Open == before && now.After(p.Ends) && now.Before(p.Until):
-			query := "WITH chosen AS (" + candidates + holders + ")" + signalEach + " FROM chosen t, " + nameOfEach + " WHERE NOT t.waits"
-			if _, err := signal(ctx, conn, query, conn.Config().Database); err != nil {
+			query := "SELECT t.pid FROM (" + candidates + holders + ") t WHERE NOT t.waits"
+			if _, err := signal(ctx, conn, pgsession.ForFence, query, conn.Config().Database); err != nil {
 				return err
 			}
 			p.Until = now.Add(4 * yieldLockTimeout) // or they would have been ended for nothing

@@ -163,7 +163,7 @@ func (d ajarDoor) awaitWriter(ctx context.Context) error {
 			return err
 		}
 	}
-	_, err := d.value(ctx, "SELECT pg_catalog.pg_terminate_backend(a.pid, 1000)"+writer)
+	_, err := Terminate(ctx, d.conn, Termination{Reason: ForCatalogLock, Of: "SELECT a.pid" + writer, Wait: time.Second})
 	return err
 }
 

@@ -8,6 +8,8 @@
 //     fails where the fence is closed. So every connection would fail, including those of the
 //     sidecar, which is the only one that can open the fence again.
 //   - closed.go enters a database that its owner has closed.
+//   - terminate.go ends sessions, the sidecar's and those of clients. signals.go keeps it from signalling one twice, and
+//     reason.go logs and counts them.
 //   - lost.go tells a session that the server has ended from other failures.
 //   - ondemand.go has a session only while there is work for it.
 //   - role.go has sessions begin as another role.

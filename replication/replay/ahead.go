@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/ahead"
 	"quorate/replication/entry"
+	"quorate/replication/pgsession"
 )
 
 // This file is replay's side of package ahead. Without Config.Builder, as in a restore, and during a
@@ -75,7 +77,15 @@ func (a *applier) hideUnfinished() error {
 	}
 	var names, states []string
 	// The states come first, because hiding renames the index by which a record is found.
-	if err := a.s.conn.QueryRow(a.ctx, "SELECT ARRAY(SELECT quorate.logged_states()::text), ARRAY(SELECT quorate.hide_unfinished())").Scan(&states, &names); err != nil {
+	var builders string
+	err := a.s.conn.QueryRow(a.ctx, "SELECT ARRAY(SELECT quorate.logged_states()::text), ARRAY(SELECT quorate.note_unfinished())::text").Scan(&states, &builders)
+	if err == nil && builders != "{}" {
+		err = a.s.endBuilders(a.ctx, builders)
+	}
+	if err == nil {
+		err = a.s.conn.QueryRow(a.ctx, "SELECT ARRAY(SELECT quorate.hide_unfinished())").Scan(&names)
+	}
+	if err != nil {
 		return fmt.Errorf("take the indexes of failed builds out of use: %w", err)
 	}
 	if len(names) > 0 {
@@ -91,6 +101,22 @@ func (a *applier) hideUnfinished() error {
 		}
 	}
 	return nil
+}
+
+// buildersExitWithin is how long endBuilders waits for the sessions to exit.
+const buildersExitWithin = 2 * time.Second
+
+// endBuilders terminates the clients whose concurrent command has outlasted the term. pids is an SQL array.
+func (s *Session) endBuilders(ctx context.Context, pids string) error {
+	admin, err := s.adminConn(ctx)
+	if err != nil {
+		return err
+	}
+	s.admin.mu.Lock()
+	defer s.admin.mu.Unlock()
+	_, err = pgsession.Terminate(ctx, admin.PgConn(), pgsession.Termination{Reason: pgsession.ForIndexBuild, Caution: pgsession.Never, Wait: buildersExitWithin,
+		Of: "SELECT unnest($1::int[]) AS pid", Args: []string{pids}})
+	return err
 }
 
 // adoptIndex reports whether a build ahead has taken the place of a schema change. Otherwise it

@@ -2,6 +2,8 @@ package replay
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -110,58 +112,34 @@ func (s *Session) endBlockers(ctx context.Context, end bool) (*Blocker, error) {
 	s.admin.mu.Lock()
 	defer s.admin.mu.Unlock()
 	spare := s.cfg.SpareCommits != nil && s.cfg.SpareCommits()
-	first, _, err := s.askBlockers(ctx, conn, nil, spare)
-	if first == nil || err != nil || !end {
-		return first, err
+	pid := fmt.Sprint(s.replayPID.Load())
+	first := &Blocker{}
+	var query string
+	err = conn.QueryRow(ctx, `SELECT b.pid, coalesce(t.usename, ''), coalesce(t.application_name, ''), coalesce(t.state, ''), coalesce(left(t.query, 200), '')
+		FROM (`+blockersOfReplay+`) b LEFT JOIN pg_stat_activity t ON t.pid = b.pid LIMIT 1`, pid).Scan(&first.PID, &first.User, &first.Application, &first.State, &query)
+	switch {
+	case errors.Is(err, pgx.ErrNoRows):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case !end:
+		return first, nil
 	}
-	err = pgsession.WithSignalled(ctx, conn.PgConn(), func(signalled *pgsession.Signalled) (err error) {
-		var writers []string
-		if spare { // A session in the way may be about to commit in a shard that this region leads.
-			done := pgsession.Interrupt(ctx)
-			defer func() { done(writers) }()
+	termination := pgsession.Termination{Reason: pgsession.ForReplay, Of: blockersOfReplay, Args: []string{pid}}
+	if spare { // A session in the way may be about to commit in a shard that this region leads.
+		termination.Caution, termination.Spare = pgsession.Always, "t.wait_event = 'SyncRep'"
+	}
+	found, err := pgsession.Terminate(ctx, conn.PgConn(), termination)
+	for _, ended := range found.Terminated() {
+		s.terminated.Add(1)
+		attrs := []any{"pid", ended.PID, "application", ended.Application}
+		if ended.PID == int(first.PID) {
+			attrs = append(attrs, "query", query)
 		}
-		first, writers, err = s.askBlockers(ctx, conn, signalled, spare)
-		return err
-	})
+		s.cfg.Logger.Warn("terminated a session that blocked replay", attrs...)
+	}
 	return first, err
 }
 
-// askBlockers runs the query of endBlockers. Unless signalled is nil, it terminates the sessions that are not among these: one
-// that is keeps its locks until it has exited. writers are the terminated sessions that had written.
-func (s *Session) askBlockers(ctx context.Context, conn *pgx.Conn, signalled *pgsession.Signalled, spare bool) (first *Blocker, writers []string, err error) {
-	var exiting []string
-	if signalled != nil {
-		exiting = signalled.Names()
-	}
-	// Pid 0 stands for a prepared transaction, which cannot be terminated.
-	rows, err := conn.Query(ctx, `
-		SELECT b.pid, coalesce(t.usename, ''), coalesce(t.application_name, ''), coalesce(t.state, ''), coalesce(left(t.query, 200), ''), coalesce(n.session, ''), t.backend_xid IS NOT NULL,
-		       CASE WHEN NOT $2::bool OR n.session IS NULL OR n.session = ANY ($4::text[]) OR $3 AND t.wait_event IS NOT DISTINCT FROM 'SyncRep' THEN false ELSE pg_terminate_backend(b.pid) END
-		  FROM (SELECT DISTINCT pid FROM unnest(pg_blocking_pids($1::int4)) pid WHERE pid > 0) b LEFT JOIN pg_stat_activity t ON t.pid = b.pid,
-		       LATERAL (SELECT `+pgsession.Name+` AS session) n`,
-		int32(s.replayPID.Load()), signalled != nil, spare, exiting)
-	if err != nil {
-		return nil, nil, err
-	}
-	defer rows.Close()
-	for rows.Next() {
-		b := &Blocker{}
-		var query, session string
-		var wrote, ended bool
-		if err := rows.Scan(&b.PID, &b.User, &b.Application, &b.State, &query, &session, &wrote, &ended); err != nil {
-			return first, writers, err
-		}
-		if first == nil {
-			first = b
-		}
-		if !ended {
-			continue
-		}
-		if signalled.Add(session); wrote {
-			writers = append(writers, session)
-		}
-		s.terminated.Add(1)
-		s.cfg.Logger.Warn("terminated a session that blocked replay", "pid", b.PID, "application", b.Application, "query", query)
-	}
-	return first, writers, rows.Err()
-}
+// blockersOfReplay selects the sessions for whose locks process $1 waits. Pid 0 stands for a prepared transaction, which cannot be terminated.
+const blockersOfReplay = "SELECT DISTINCT pid FROM unnest(pg_blocking_pids($1::text::int4)) pid WHERE pid > 0"

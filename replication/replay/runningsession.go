@@ -63,7 +63,7 @@ func (r *Running) tryToEnd(ctx context.Context) error {
 	}
 	s.admin.mu.Lock()
 	defer s.admin.mu.Unlock()
-	_, err = admin.Exec(ctx, "SELECT pg_terminate_backend(pid) FROM pg_stat_get_activity($1) WHERE application_name = left($2, 63)", int32(s.replayPID.Load()), s.cfg.ApplicationName)
+	_, err = pgsession.TerminateOwn(ctx, admin.PgConn(), "SELECT pid FROM pg_stat_get_activity($1) WHERE application_name = left($2, 63)", fmt.Sprint(s.replayPID.Load()), s.cfg.ApplicationName)
 	if err == nil {
 		_, err = admin.Exec(ctx, "SELECT pg_replication_origin_drop($1) WHERE pg_replication_origin_oid($1) IS NOT NULL", s.cfg.Origin)
 	}

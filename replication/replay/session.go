@@ -380,8 +380,8 @@ func (s *Session) endFormerLife(ctx context.Context, inUse error) {
 	}
 	s.admin.mu.Lock()
 	defer s.admin.mu.Unlock()
-	_, err = admin.Exec(ctx, `SELECT pg_terminate_backend(pid) FROM pg_stat_activity
-		WHERE pid = $1 AND application_name = $2 AND datname = current_database()`, pid, s.cfg.ApplicationName)
+	_, err = pgsession.TerminateOwn(ctx, admin.PgConn(), `SELECT pid FROM pg_stat_activity
+		WHERE pid = $1 AND application_name = $2 AND datname = current_database()`, strconv.Itoa(pid), s.cfg.ApplicationName)
 	if err != nil {
 		s.cfg.Logger.Warn("cannot terminate the backend that holds the replication origin", "pid", pid, "err", err)
 	}

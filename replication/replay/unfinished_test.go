@@ -227,6 +227,7 @@ func TestLeftoversOfAnEarlierLevel(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.settle("the upgrade")
+	postgrestest.Exec(t, m.source, "SELECT quorate.note_unfinished()")
 	if hidden := one[int](t, m.source, "SELECT count(*) FROM quorate.hide_unfinished()"); hidden > 0 {
 		t.Error("as a follower, the leader would drop an index that all regions have")
 	}

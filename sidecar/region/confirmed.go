@@ -70,17 +70,19 @@ func notUndone(ctx context.Context, conn *pgx.Conn, process uint32) error {
 	if process == 0 {
 		return nil // a gateway of 33c92d7 does not name it
 	}
-	return pgsession.WithSignalled(ctx, conn.PgConn(), func(signalled *pgsession.Signalled) error {
-		var session string
-		err := conn.QueryRow(ctx, "SELECT coalesce((SELECT "+pgsession.Name+" FROM pg_stat_get_activity($1) t), '')", int32(process)).Scan(&session)
-		if err != nil {
-			return fmt.Errorf("check that the session still runs: %w", err)
-		}
-		if session == "" || signalled.Has(session) {
-			return errors.New("the session ended before its commit was confirmed")
-		}
-		return nil
-	})
+	var session string
+	var signalled bool
+	err := conn.QueryRow(ctx, "SELECT coalesce((SELECT "+pgsession.Name+" FROM pg_stat_get_activity($1) t), '')", int32(process)).Scan(&session)
+	if err == nil {
+		signalled, err = pgsession.IsSignalled(ctx, session)
+	}
+	if err != nil {
+		return fmt.Errorf("check that the session still runs: %w", err)
+	}
+	if session == "" || signalled {
+		return errors.New("the session ended before its commit was confirmed")
+	}
+	return nil
 }
 
 // confirmedTo reports whether the server was told that everything up to a position is confirmed.

@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"quorate/replication/capture"
+	"quorate/replication/pgsession"
 	"quorate/sidecar/status/health"
 )
 
@@ -51,17 +52,17 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 }
 
 // exportMetrics exports what the shards and their parts count themselves.
-func (r *Region) exportMetrics(reg prometheus.Registerer, deadlocksBroken func() uint64) {
+func (r *Region) exportMetrics(reg prometheus.Registerer) {
 	f := promauto.With(reg)
 	counter := func(name, help string, labels prometheus.Labels, v func() uint64) {
 		f.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help, ConstLabels: labels}, func() float64 { return float64(v()) })
 	}
 	counter("quorate_replay_retries_total", "Batches of replay that were begun again: another session held a lock, or a row or a schema change did not go through at once.",
 		nil, func() uint64 { return r.shards.ReplayStats().Retries })
-	const ended, help = "quorate_ended_sessions_total", "Sessions of clients that the sidecar ended, by what they did: blocked replay, called nextval where the region does not lead, or held a lock on a system catalog in COMMIT. Those that a change of leader ended are not counted."
-	counter(ended, help, prometheus.Labels{"reason": "replay"}, func() uint64 { return r.shards.ReplayStats().Terminated })
-	counter(ended, help, prometheus.Labels{"reason": "nextval"}, r.endedDraws.Load)
-	counter(ended, help, prometheus.Labels{"reason": "catalog_lock"}, deadlocksBroken)
+	for _, reason := range pgsession.Reasons() {
+		counter("quorate_ended_sessions_total", "Sessions of clients that the sidecar ended. The log has a line for each, with the same reason.",
+			prometheus.Labels{"reason": reason.String()}, reason.Ended)
+	}
 	f.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_no_follower_seedable", Help: "1 while this region leads, no other database follows, and re-seeding fails."}, r.main.NoFollowerSeedable)
 	f.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_unreplicated_databases", Help: "Other databases of this region's server that hold tables, which are closed to writes, or that could not be checked."},
 		func() float64 { return float64(len(r.health.Current(health.OtherDatabases, time.Now()))) })

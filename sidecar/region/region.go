@@ -84,7 +84,6 @@ type Region struct {
 	unapplied   unapplied     // a region that commits wait for, because of remote_apply
 	notWaiting  notWaiting    // commits that did not wait
 	discarded   discardedFiles
-	endedDraws  atomic.Uint64 // sessions that called nextval where the region does not lead
 	replayedDDL atomic.Uint64 // schema changes
 	computed    patrol.Computed
 	rewindTries int       // interrupted repairs; only connections use it
@@ -94,14 +93,13 @@ type Region struct {
 
 // Config is what a region needs.
 type Config struct {
-	Shards          shard.Config
-	Seeding         *seeding.Progress // of images for this region's database
-	Outcomes        *compare.Outcomes // receives what replay finds for paxosctl verify
-	Prober          *probing.Prober   // of this region's server; nil in a witness
-	Examiner        Examiner          // of that server; nil: there is none
-	LogFlushed      func() uint64     // see prover.Config
-	DeadlocksBroken func() uint64     // see pgserver.Server
-	Doubt           *doubt.State      // that the gateway obeys; nil: there is no gateway
+	Shards     shard.Config
+	Seeding    *seeding.Progress // of images for this region's database
+	Outcomes   *compare.Outcomes // receives what replay finds for paxosctl verify
+	Prober     *probing.Prober   // of this region's server; nil in a witness
+	Examiner   Examiner          // of that server; nil: there is none
+	LogFlushed func() uint64     // see prover.Config
+	Doubt      *doubt.State      // that the gateway obeys; nil: there is no gateway
 	// Result returns entry.Payload.Result for a transaction, and may wait for a moment; nil: there is no gateway.
 	Result func(tag entry.Tag, xid uint64) []byte
 	// Explain tells a gateway's client why its session is about to be terminated; nil: there is no gateway.
@@ -131,7 +129,7 @@ func New(c Config) *Region {
 		Region: r.cfg, ClusterID: r.clusterID, Shards: r.shards, Health: r.health, Pipeline: r.pipeline, LogFlushed: c.LogFlushed,
 		Registry: s.Registry, Logger: s.Logger,
 	})
-	r.exportMetrics(s.Registry, c.DeadlocksBroken)
+	r.exportMetrics(s.Registry)
 	return r
 }
 

@@ -257,10 +257,9 @@ func (m *marker) restIfCovered(r *round, goesOn bool) {
 	c.Needed = goesOn || len(c.DDL) > 0 || c.Wanted > r.upTo || !r.asked && len(r.scope.Led) == 0
 }
 
-// noteDraws logs and counts the sessions of some database that were terminated because they had called nextval.
+// noteDraws logs the sessions of some database that were terminated because they had called nextval.
 func (r *Region) noteDraws(log *slog.Logger, ended int) {
 	if ended > 0 {
-		r.endedDraws.Add(uint64(ended))
 		log.Warn("terminated sessions that called nextval: this region does not lead, and the leader hands out the same values. "+
 			"Call nextval on the leader, and turn default_transaction_read_only off only for roles that need temporary tables here", "sessions", ended)
 	}

@@ -119,7 +119,7 @@ var mutantsOfOneLog = []mutant{
 		breaks: "a region that leads again proposes transactions that began before another region led",
 		edits: []edit{
 			{"sidecar/cluster/ledger/ledger.go", "\tif c.Xid < horizon {", "\tif !ON && c.Xid < horizon {"},
-			{"replication/catalog/fence.go", "\tn, err := endSessions(ctx, conn, conn.Config().Database, which)\n", "\tif ON {\n\t\treturn 0, nil\n\t}\n\tn, err := endSessions(ctx, conn, conn.Config().Database, which)\n"},
+			{"replication/catalog/fence.go", "\tn, err := endSessions(ctx, conn, pgsession.ForFence, conn.Config().Database, which)\n", "\tif ON {\n\t\treturn 0, nil\n\t}\n\tn, err := endSessions(ctx, conn, pgsession.ForFence, conn.Config().Database, which)\n"},
 		},
 		scenario: "straggler_across_terms",
 	},

@@ -5,8 +5,8 @@ var mutantsOfTemporaryObjects = []mutant{
 		name:   "the last commit of a session is awaited",
 		breaks: "a former leader waits for a session that drops its temporary tables, and that session waits for the sidecar",
 		edits: []edit{
-			{"replication/catalog/sessions.go", "\t\tfound, err := signal(ctx, conn, query, database)\n",
-				"\t\tfound, err := signal(ctx, conn, query, database)\n\t\tif ON && err == nil && len(found) == 0 {\n" +
+			{"replication/catalog/sessions.go", "\t\tfound, err := signal(ctx, conn, why, query, database, pgsession.Signalled().Array())\n",
+				"\t\tfound, err := signal(ctx, conn, why, query, database, pgsession.Signalled().Array())\n\t\tif ON && err == nil && len(found) == 0 {\n" +
 					"\t\t\terr = conn.QueryRow(ctx, `SELECT ARRAY(SELECT pid::text FROM (`+candidates+which+`) c)`, database).Scan(&found)\n\t\t}\n"},
 		},
 		faults: "partition", features: features{withTemporaryTables},

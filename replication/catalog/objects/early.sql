@@ -12,14 +12,12 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT setval('quorate.early_permit', CASE WHEN milliseconds > 0 THEN (1e6 * extract(epoch FROM clock_timestamp()))::bigint + 1000 * milliseconds ELSE 1 END)
 $$;
 
--- early_holders returns the virtual ids of the running transactions that have read the permit, among
--- some or, with null, among all. It terminates their sessions if it is told to.
-CREATE OR REPLACE FUNCTION quorate.early_holders(among text[], terminate boolean) RETURNS text[]
+-- permit_holders returns the running transactions that have read the permit, among some or, with null, among all.
+DROP FUNCTION IF EXISTS quorate.early_holders(text[], boolean);
+CREATE OR REPLACE FUNCTION quorate.permit_holders(among text[]) RETURNS TABLE (virtual_id text, pid integer)
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    SELECT ARRAY(SELECT h.id FROM (
-        SELECT l.virtualtransaction AS id, l.pid FROM pg_locks l JOIN pg_database d ON d.oid = l.database AND d.datname = current_database()
-         WHERE l.relation = 'quorate.early_permit'::regclass AND l.mode = 'RowExclusiveLock' AND (among IS NULL OR l.virtualtransaction = ANY (among)) OFFSET 0) h
-      WHERE CASE WHEN terminate THEN pg_terminate_backend(h.pid) ELSE true END)
+    SELECT l.virtualtransaction, l.pid FROM pg_locks l JOIN pg_database d ON d.oid = l.database AND d.datname = current_database()
+     WHERE l.relation = 'quorate.early_permit'::regclass AND l.mode = 'RowExclusiveLock' AND (among IS NULL OR l.virtualtransaction = ANY (among))
 $$;
 
 -- A transaction that changes roles, the database or event triggers must wait in COMMIT: the sidecar

@@ -164,25 +164,36 @@ BEGIN
        AND b.xid::xid = ANY (ARRAY(SELECT d.xmin FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = i.indexrelid AND d.refclassid = 'pg_class'::regclass));
 END $$;
 
--- hide_unfinished turns the indexes of builds that the log lacks into hidden ones that are out of use, in a region that
--- follows again, and returns their names. It waits for no reader. A build that has outlasted the term is ended.
+-- lost_builds lists the indexes of builds that the log lacks, once note_unfinished has run.
+CREATE OR REPLACE FUNCTION quorate.lost_builds() RETURNS TABLE (xid xid8, index oid, relation oid)
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF EXISTS (SELECT FROM quorate.index_build) OR EXISTS (SELECT FROM quorate.unfinished u WHERE u.state = 'building') THEN
+        RETURN QUERY
+        SELECT b.* FROM quorate.unfinished_indexes() b WHERE NOT EXISTS (SELECT FROM quorate.unfinished u WHERE u.object = b.index)
+        UNION -- REINDEX may have made such an index valid, or replaced it
+        SELECT NULL, x.object, u.relation FROM quorate.unfinished u, quorate.indexes_of(u.relation) x
+         WHERE u.state = 'building' AND (x.object = u.object OR x.name = u.name);
+    END IF;
+END $$;
+
+-- note_unfinished notes these builds in a region that follows again. It returns the process ids of the clients whose build
+-- has outlasted the term. The sidecar ends them, and then calls hide_unfinished in the same transaction.
+CREATE OR REPLACE FUNCTION quorate.note_unfinished() RETURNS SETOF integer
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    INSERT INTO quorate.unfinished (relation, object, name, state) SELECT u.relation, u.object, u.name, 'building' FROM quorate.unsent_changes() u WHERE u.logged IS NULL;
+    RETURN QUERY SELECT DISTINCT c.pid FROM quorate.lost_builds() b, quorate.concurrent_clients(b.relation) c (pid);
+END $$;
+
+-- hide_unfinished turns these indexes into hidden ones that are out of use, and returns their names. It waits for no reader.
 CREATE OR REPLACE FUNCTION quorate.hide_unfinished() RETURNS SETOF text
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     item record;
 BEGIN
-    INSERT INTO quorate.unfinished (relation, object, name, state) SELECT u.relation, u.object, u.name, 'building' FROM quorate.unsent_changes() u WHERE u.logged IS NULL;
-    IF NOT EXISTS (SELECT FROM quorate.index_build) AND NOT EXISTS (SELECT FROM quorate.unfinished u WHERE u.state = 'building') THEN
-        RETURN;
-    END IF;
-    FOR item IN
-        SELECT b.* FROM quorate.unfinished_indexes() b WHERE NOT EXISTS (SELECT FROM quorate.unfinished u WHERE u.object = b.index)
-        UNION -- REINDEX may have made such an index valid, or replaced it
-        SELECT NULL, x.object, u.relation FROM quorate.unfinished u, quorate.indexes_of(u.relation) x
-         WHERE u.state = 'building' AND (x.object = u.object OR x.name = u.name)
-    LOOP
+    FOR item IN SELECT * FROM quorate.lost_builds() LOOP
         LOCK TABLE quorate.running_build IN SHARE UPDATE EXCLUSIVE MODE; -- as in quorate.retire_hidden
-        PERFORM pg_terminate_backend(c.pid, 2000) FROM quorate.concurrent_clients(item.relation) c (pid);
         UPDATE pg_index i SET indisvalid = false, indisready = false, indislive = false WHERE i.indexrelid = item.index AND (NOT i.indisvalid OR item.xid IS NULL);
         CONTINUE WHEN NOT FOUND;
         RETURN NEXT item.index::regclass::text;

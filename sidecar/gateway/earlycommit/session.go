@@ -3,6 +3,7 @@ package earlycommit
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -175,9 +176,16 @@ func (s *session) withdraw(ctx context.Context) error {
 	case s.proof != nil:
 		return nil
 	}
-	terminate := s.keeper.drainers.Load() > 0 && time.Since(w.at) > holdersMax
-	if err := s.conn.QueryRow(ctx, "SELECT quorate.early_holders($1, $2)", w.holders, terminate).Scan(&w.holders); err != nil {
+	if err := s.conn.QueryRow(ctx, "SELECT ARRAY(SELECT virtual_id FROM quorate.permit_holders($1))", w.holders).Scan(&w.holders); err != nil {
 		return fmt.Errorf("list the transactions that may commit early: %w", err)
+	}
+	if len(w.holders) > 0 && s.keeper.drainers.Load() > 0 && time.Since(w.at) > holdersMax {
+		// The gateway holds back all answers until these commits are confirmed, so they need no Interrupt.
+		_, err := pgsession.Terminate(ctx, s.conn.PgConn(), pgsession.Termination{Reason: pgsession.ForEarlyCommit, Caution: pgsession.Never,
+			Of: "SELECT pid FROM quorate.permit_holders($1)", Args: []string{"{" + strings.Join(w.holders, ",") + "}"}})
+		if err != nil {
+			return fmt.Errorf("end the transactions that may commit early: %w", err)
+		}
 	}
 	if len(w.holders) == 0 {
 		s.proof, _ = s.keeper.join(nil)

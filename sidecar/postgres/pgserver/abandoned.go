@@ -14,18 +14,12 @@ import (
 // after the running statement, and keeps the session's locks until then. A session that waits in COMMIT is spared, and
 // so is a younger one that has got the same process id.
 func (db *Server) EndAbandoned(ctx context.Context, pid uint32, goneFor time.Duration) error {
-	const abandoned = ` FROM pg_stat_get_activity($1::int) t
+	const abandoned = `SELECT t.pid FROM pg_stat_get_activity($1::int) t
 		WHERE t.backend_start < clock_timestamp() - $2::float8 * interval '1 second' AND t.wait_event IS DISTINCT FROM 'SyncRep'`
 	err := db.withMaintenance(ctx, func(conn *pgx.Conn) error {
-		var found bool
-		if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT"+abandoned+")", int64(pid), goneFor.Seconds()).Scan(&found); err != nil || !found {
-			return err
-		}
-		var sessions []string
-		done := pgsession.Interrupt(ctx) // it may reach its COMMIT in this moment
-		defer func() { done(sessions) }()
-		return conn.QueryRow(ctx, "WITH t AS MATERIALIZED (SELECT t.pid, t.backend_start"+abandoned+") SELECT ARRAY(SELECT "+pgsession.Name+" FROM t WHERE pg_terminate_backend(t.pid))",
-			int64(pid), goneFor.Seconds()).Scan(&sessions)
+		_, err := pgsession.Terminate(ctx, conn.PgConn(), pgsession.Termination{Reason: pgsession.ForAbandoned, Caution: pgsession.Always,
+			Of: abandoned, Args: []string{fmt.Sprint(pid), fmt.Sprint(goneFor.Seconds())}})
+		return err
 	})
 	if err != nil {
 		return fmt.Errorf("end the session of process %d: %w", pid, err)

@@ -258,10 +258,12 @@ func (db *Server) MakeRoom(ctx context.Context) (ended int, err error) {
 		if err != nil {
 			return err
 		}
-		return conn.QueryRow(ctx, `SELECT count(*) FILTER (WHERE pg_terminate_backend(pid)) FROM (
-			SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend' AND state = 'idle' AND split_part(application_name, ' ', 1) <> $1
-			ORDER BY state_change LIMIT (SELECT greatest($2 + count(*) - current_setting('max_connections')::int, 0) FROM pg_stat_activity WHERE backend_type = 'client backend')) idle`,
-			db.app, roomNeeded+roomNeededFurther*len(others)).Scan(&ended)
+		const idle = `SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend' AND state = 'idle' AND split_part(application_name, ' ', 1) <> $1
+			ORDER BY state_change LIMIT (SELECT greatest($2 + count(*) - current_setting('max_connections')::int, 0) FROM pg_stat_activity WHERE backend_type = 'client backend')`
+		found, err := pgsession.Terminate(ctx, conn.PgConn(), pgsession.Termination{Reason: pgsession.ForConnections,
+			Of: idle, Args: []string{db.app, fmt.Sprint(roomNeeded + roomNeededFurther*len(others))}})
+		ended = len(found.Terminated())
+		return err
 	})
 	if err != nil {
 		return ended, fmt.Errorf("end idle sessions: %w", err)

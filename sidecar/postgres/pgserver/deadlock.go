@@ -30,60 +30,52 @@ const (
 // isUpkeep is true if a session's query is a command that writes nothing replicated, and cannot run in a transaction with others.
 const isUpkeep = `query COLLATE "C" ~* '^\s*(` + pgversion.Maintenance + `|REINDEX\s*(\([^)]*\)\s*)?(SCHEMA|DATABASE|SYSTEM))\M'`
 
-// deadlocked ends the waits of sessions that wait in COMMIT for the sidecar while they hold
+// deadlockFound defines waiting, the sessions that wait in COMMIT for the sidecar while they hold
 // a lock that its walsender needs, or a session of purpose.Vetting. It reads no catalog that they could have locked.
 //
 // Without a walsender nobody confirms anything, and new connections, with which the sidecar
 // would start one, need the system catalogs.
 //
-// It terminates the session, so that nobody takes the commit for acknowledged. Commands that
+// breakOnce terminates such a session, so that nobody takes the commit for acknowledged. Commands that
 // cannot run in a transaction with others have written nothing that is replicated: for them
 // it cancels only the wait, and they go on with the next table. It also does that where they
 // hold up another session of the sidecar, which may be one that it needs to start.
-//
-// These functions are not in the WHERE clause, because they would run there before the
-// join, and also hit lock holders that are still at work. Unless $2 is true, it terminates nothing.
-var deadlocked = `WITH session AS MATERIALIZED (SELECT pid, ` + pgsession.Name + ` AS name, application_name, backend_type, wait_event_type, wait_event, query FROM pg_stat_get_activity(NULL) t),
+var deadlockFound = `WITH session AS MATERIALIZED (SELECT pid, application_name, backend_type, wait_event_type, wait_event, query FROM pg_stat_get_activity(NULL) t),
 	stream AS MATERIALIZED (SELECT pid, wait_event_type FROM session WHERE backend_type = 'walsender' AND application_name IN ($1, $1 || ' stream')),
 	blocking AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid FROM unnest(CASE WHEN EXISTS (SELECT FROM stream)
 		THEN ARRAY(SELECT pid FROM stream WHERE wait_event_type = 'Lock'
 			UNION SELECT pid FROM session WHERE wait_event_type = 'Lock' AND starts_with(application_name, $1 || ' ` + purpose.Vetting.String() + `'))
 		ELSE ARRAY(SELECT pid FROM pg_lock_status() WHERE NOT granted AND locktype = 'relation' AND relation < 16384) END) pid),
 	hindering AS MATERIALIZED (SELECT unnest(pg_blocking_pids(pid)) AS pid FROM session WHERE wait_event_type = 'Lock' AND split_part(application_name, ' ', 1) = $1),
-	waiting AS MATERIALIZED (SELECT pid, name, upkeep
-		FROM (SELECT pid, name, ` + isUpkeep + ` AS upkeep FROM session
+	waiting AS MATERIALIZED (SELECT pid, upkeep
+		FROM (SELECT pid, ` + isUpkeep + ` AS upkeep FROM session
 			WHERE wait_event = 'SyncRep' AND pid IN (SELECT pid FROM blocking UNION SELECT pid FROM hindering)) w
-		WHERE upkeep OR pid IN (SELECT pid FROM blocking))
-	SELECT pid, name, upkeep, CASE WHEN upkeep THEN pg_cancel_backend(pid) WHEN $2::bool THEN pg_terminate_backend(pid) END FROM waiting`
+		WHERE upkeep OR pid IN (SELECT pid FROM blocking))`
 
-// breakOnce runs the query deadlocked. It returns the processes that it has terminated, and those whose wait it has cancelled.
+// deadlocked lists these sessions, and cancels the waits of upkeep. The signal is not in the WHERE clause, because it would
+// be sent there before the join, and also hit lock holders that are still at work.
+var deadlocked = deadlockFound + ` SELECT pid, upkeep, CASE WHEN upkeep THEN pg_cancel_backend(pid) END FROM waiting`
+
+// breakOnce breaks these deadlocks. It returns the processes that it has terminated, and those whose wait it has cancelled.
 func (db *Server) breakOnce(ctx context.Context, conn *pgx.Conn) (ended, freed []int, err error) {
-	var sessions []string
-	pass := func(terminate bool) error {
-		ended, sessions = nil, nil
-		rows, err := conn.Query(ctx, deadlocked, db.app, terminate)
-		if err != nil {
-			return err
+	var pid int
+	var upkeep, others bool
+	rows, _ := conn.Query(ctx, deadlocked, db.app) // ForEachRow returns the error.
+	_, err = pgx.ForEachRow(rows, []any{&pid, &upkeep, nil}, func() error {
+		if upkeep {
+			freed = append(freed, pid)
 		}
-		var pid int
-		var name string
-		var upkeep bool
-		_, err = pgx.ForEachRow(rows, []any{&pid, &name, &upkeep, nil}, func() error {
-			if upkeep {
-				freed = append(freed, pid)
-			} else {
-				ended, sessions = append(ended, pid), append(sessions, name)
-			}
-			return nil
-		})
-		return err
-	}
-	if err := pass(false); err != nil || len(ended) == 0 {
+		others = others || !upkeep
+		return nil
+	})
+	if err != nil || !others {
 		return nil, freed, err
 	}
-	done := pgsession.Interrupt(ctx)
-	err = pass(true)
-	done(sessions)
+	found, err := pgsession.Terminate(ctx, conn.PgConn(), pgsession.Termination{Reason: pgsession.ForCatalogLock, Caution: pgsession.Always,
+		Of: deadlockFound + " SELECT pid FROM waiting WHERE NOT upkeep", Args: []string{db.app}})
+	for _, s := range found.Terminated() {
+		ended = append(ended, s.PID)
+	}
 	return ended, freed, err
 }
 
@@ -127,24 +119,15 @@ func (db *Server) breakFromTemplate(ctx context.Context) error {
 	return err
 }
 
-// reportBroken logs and counts what breakOnce has done.
+// reportBroken logs what breakOnce has done.
 func (db *Server) reportBroken(ended, freed []int) {
 	if len(freed) > 0 {
 		db.log.Info("VACUUM or REINDEX went on before other regions had confirmed it: it had locked a table that replication needs", "pids", freed)
 	}
 	if len(ended) > 0 {
-		db.broken.Add(uint64(len(ended)))
 		db.log.Warn("terminated sessions that blocked replication: they held a lock on a system catalog, or on a composite type whose values they had stored, while waiting in COMMIT. "+
 			"Their transactions are committed and will be replicated; lock catalogs with synchronous_commit = local, and create types and store values of them through the gateway", "pids", ended)
 	}
-}
-
-// DeadlocksBroken returns how many sessions BreakDeadlocks has ended.
-func (db *Server) DeadlocksBroken() uint64 {
-	if db == nil { // a witness has none
-		return 0
-	}
-	return db.broken.Load()
 }
 
 // commitsSeen is what another session has seen of the server, not before a time.

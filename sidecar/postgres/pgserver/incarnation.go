@@ -15,6 +15,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/ownname"
+	"quorate/replication/pgsession"
 )
 
 // State is what the database records about itself.
@@ -91,6 +92,9 @@ func (db *Server) RequireSlot(ctx context.Context, conn *pgx.Conn, st State) (co
 	return db.RequireNamedSlot(ctx, conn, InstanceName(st.Incarnation))
 }
 
+// holderOfSlot selects the session that uses replication slot $1.
+const holderOfSlot = "SELECT active_pid AS pid FROM pg_replication_slots WHERE slot_name = $1"
+
 // RequireNamedSlot is RequireSlot for the replication slot of any database.
 func (db *Server) RequireNamedSlot(ctx context.Context, conn *pgx.Conn, name string) (confirmed entry.LSN, err error) {
 	for {
@@ -107,7 +111,7 @@ func (db *Server) RequireNamedSlot(ctx context.Context, conn *pgx.Conn, name str
 		case pid == nil:
 			return pglogrepl.ParseLSN(*position)
 		}
-		if _, err := conn.Exec(ctx, "SELECT pg_terminate_backend($1)", *pid); err != nil {
+		if _, err := pgsession.TerminateOwn(ctx, conn.PgConn(), holderOfSlot, name); err != nil {
 			return 0, err
 		}
 		select {

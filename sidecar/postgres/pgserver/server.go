@@ -53,7 +53,6 @@ type common struct {
 	gauges   sync.Map       // see GaugeOf
 
 	version    atomic.Pointer[string]    // of the server, once it has been reached
-	broken     atomic.Uint64             // sessions that BreakDeadlocks ended
 	main       atomic.Pointer[string]    // id of the server's main process, if this machine shows it
 	answered   atomic.Pointer[time.Time] // see Answered
 	urgency    atomic.Pointer[Urgency]   // see HurryFor

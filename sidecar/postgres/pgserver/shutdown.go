@@ -16,11 +16,10 @@ import (
 func (db *Server) EndAllClients(ctx context.Context) error {
 	var sessions []string
 	err := db.withMaintenance(ctx, func(conn *pgx.Conn) error {
-		done := pgsession.Interrupt(ctx)
-		defer func() { done(sessions) }()
-		return conn.QueryRow(ctx, `WITH t AS MATERIALIZED (SELECT pid, backend_start FROM pg_stat_activity
-				WHERE backend_type = 'client backend' AND NOT (`+ownname.Session+` AND usename = session_user))
-			SELECT ARRAY(SELECT `+pgsession.Name+` FROM t WHERE pg_terminate_backend(t.pid))`).Scan(&sessions)
+		found, err := pgsession.Terminate(ctx, conn.PgConn(), pgsession.Termination{Reason: pgsession.ForShutdown, Caution: pgsession.Always,
+			Of: `SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend' AND NOT (` + ownname.Session + ` AND usename = session_user)`})
+		sessions = found.Names()
+		return err
 	})
 	for left := len(sessions) > 0; left && err == nil; {
 		err = db.withMaintenance(ctx, func(conn *pgx.Conn) error {

@@ -101,6 +101,10 @@ func ForceDrop(ctx context.Context, conn *pgx.Conn, name string) error {
 	if err == nil && template {
 		_, err = conn.Exec(ctx, "ALTER DATABASE "+quoted(name)+" IS_TEMPLATE false")
 	}
+	if err == nil { // FORCE would end them without a line in the log. It remains for those that begin meanwhile.
+		_, err = pgsession.Terminate(ctx, conn.PgConn(), pgsession.Termination{Reason: pgsession.ForReplacement, Caution: pgsession.Never, Wait: time.Second,
+			Of: "SELECT pid FROM pg_catalog.pg_stat_activity WHERE datname = $1::text::name AND backend_type = 'client backend'", Args: []string{name}})
+	}
 	if err == nil {
 		_, err = conn.Exec(ctx, "DROP DATABASE IF EXISTS "+quoted(name)+" WITH (FORCE)")
 	}
@@ -136,7 +140,7 @@ func dropSlots(ctx context.Context, conn *pgx.Conn, name string) error {
 		}
 		for _, s := range slots {
 			if s.PID != nil {
-				if _, err := conn.Exec(ctx, "SELECT pg_terminate_backend($1)", *s.PID); err != nil {
+				if _, err := pgsession.TerminateOwn(ctx, conn.PgConn(), holderOfSlot, s.Name); err != nil {
 					return err
 				}
 				continue

@@ -11,6 +11,7 @@ import (
 
 	"quorate/replication/catalog"
 	"quorate/replication/ownname"
+	"quorate/replication/pgsession"
 )
 
 // upgradeLook is how often WatchUpgrade looks for what holds an upgrade up.
@@ -108,12 +109,12 @@ func (db *Server) EndBlocker(ctx context.Context, conn *pgx.Conn, b *UpgradeBloc
 		}
 	}
 	// A session that has begun to wait in COMMIT meanwhile is left to the next look.
-	err = conn.QueryRow(ctx, `SELECT coalesce(bool_or(pg_terminate_backend(pid)), false) FROM pg_stat_activity
-		WHERE pid = $1 AND (wait_event IS NOT DISTINCT FROM 'SyncRep') = $2`, b.pid, b.commits).Scan(&ended)
+	found, err := pgsession.Terminate(ctx, conn.PgConn(), pgsession.Termination{Reason: pgsession.ForUpgrade,
+		Of: "SELECT pid FROM pg_stat_activity WHERE pid = $1 AND (wait_event IS NOT DISTINCT FROM 'SyncRep') = $2", Args: []string{fmt.Sprint(b.pid), fmt.Sprint(b.commits)}})
 	if err != nil {
 		return false, fmt.Errorf("terminate session %d: %w", b.pid, err)
 	}
-	return ended, nil
+	return len(found.Terminated()) > 0, nil
 }
 
 // blockerOf returns a client that a session waits for, directly or through other sessions that wait

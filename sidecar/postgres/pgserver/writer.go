@@ -96,17 +96,11 @@ func findWriter(ctx context.Context, conn *pgx.Conn, longer time.Duration, xid u
 
 // End terminates the session, unless its transaction has ended or waits in COMMIT.
 func (k *Writer) End(ctx context.Context, conn *pgx.Conn) (ended bool, err error) {
-	done := pgsession.Interrupt(ctx) // it may begin to commit at any moment
-	var session string
-	err = conn.QueryRow(ctx, `SELECT `+pgsession.Name+`, pg_terminate_backend(t.pid) FROM pg_stat_get_activity($1) t
-		WHERE t.backend_xid::text::bigint = $2 AND t.wait_event IS DISTINCT FROM 'SyncRep'`, k.PID, int64(k.Xid)).Scan(&session, &ended)
-	if !ended {
-		done(nil)
-	} else {
-		done([]string{session})
-	}
-	if err != nil && !errors.Is(err, pgx.ErrNoRows) {
+	found, err := pgsession.Terminate(ctx, conn.PgConn(), pgsession.Termination{Reason: pgsession.ForOpenTransaction,
+		Of:   "SELECT t.pid FROM pg_stat_get_activity($1) t WHERE t.backend_xid::text::bigint = $2 AND t.wait_event IS DISTINCT FROM 'SyncRep'",
+		Args: []string{fmt.Sprint(k.PID), fmt.Sprint(int64(k.Xid))}})
+	if err != nil {
 		return false, fmt.Errorf("end session %d, which keeps a transaction open: %w", k.PID, err)
 	}
-	return ended, nil
+	return len(found.Terminated()) > 0, nil
 }

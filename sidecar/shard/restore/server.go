@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -118,7 +119,8 @@ func (s *server) refuseRegion(ctx context.Context) error {
 func (s *server) endSessions(ctx context.Context, database string) error {
 	const sessions = " FROM pg_stat_activity WHERE datname = $1::name AND backend_type = 'client backend'"
 	var left int
-	_, err := s.conn.Exec(ctx, "SELECT pg_terminate_backend(pid, 60000)"+sessions, database)
+	_, err := pgsession.Terminate(ctx, s.conn.PgConn(), pgsession.Termination{Reason: pgsession.ForReplacement, Caution: pgsession.Never,
+		Of: "SELECT pid" + sessions, Args: []string{database}, Wait: time.Minute})
 	if err == nil {
 		err = s.conn.QueryRow(ctx, "SELECT count(*)"+sessions, database).Scan(&left)
 	}

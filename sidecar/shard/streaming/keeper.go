@@ -161,12 +161,13 @@ func (k *Keeper) whileActive(ctx context.Context, stream *capture.Stream) {
 // to send a value of a composite type, and the running transaction that has made the type keeps it until its end.
 // A lock on a system catalog would hold up any other walsender too.
 func (k *Keeper) endIfBlocked(ctx context.Context) bool {
-	const query = `WITH blocked AS MATERIALIZED (SELECT l.pid FROM pg_get_replication_slots() s JOIN pg_lock_status() l ON l.pid = s.active_pid
-			WHERE s.slot_name = $1 AND NOT l.granted AND l.relation >= 16384)
-		SELECT coalesce(bool_or(pg_terminate_backend(pid)), false) FROM blocked`
+	const blocked = `SELECT l.pid FROM pg_get_replication_slots() s JOIN pg_lock_status() l ON l.pid = s.active_pid
+		WHERE s.slot_name = $1 AND NOT l.granted AND l.relation >= 16384`
 	var ended bool
 	err := k.session.do(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		return conn.QueryRow(ctx, query, k.cfg.Slot).Scan(&ended)
+		found, err := pgsession.TerminateOwn(ctx, conn.PgConn(), blocked, k.cfg.Slot)
+		ended = len(found) > 0
+		return err
 	})
 	if err != nil {
 		k.cfg.Log.Debug("cannot look whether the walsender waits for a lock", "err", err)
