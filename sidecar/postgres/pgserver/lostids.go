@@ -13,15 +13,20 @@ import (
 // assign them again. Clients may know them: quorate.outcome would tell them of the later
 // transaction. As a session's earlier transactions are on disk when it begins the next, about
 // one id for each session can be lost. It returns when the server started.
+//
+// It does that once after each recovery. The crash of one backend leaves the postmaster running, so a
+// recovery is known by its new checkpointer. A session that cannot see that process skips ids each time.
 func (db *Server) PassLostIDs(ctx context.Context, conn *pgx.Conn) (started time.Time, err error) {
 	var recovering bool
-	if err := conn.QueryRow(ctx, "SELECT pg_postmaster_start_time(), pg_is_in_recovery()").Scan(&started, &recovering); err != nil {
+	var recovered time.Time
+	if err := conn.QueryRow(ctx, `SELECT pg_postmaster_start_time(), pg_is_in_recovery(), coalesce(max(backend_start), now())
+			FROM pg_stat_get_activity(NULL) WHERE backend_type = 'checkpointer'`).Scan(&started, &recovering, &recovered); err != nil {
 		return started, err
 	}
 	if recovering { // it assigns none, and Check refuses it
 		return started, nil
 	}
-	if db.passed.Swap(started.UnixMicro()) == started.UnixMicro() {
+	if db.passed.Load() == recovered.UnixMicro() {
 		return started, nil
 	}
 	tx, err := conn.Begin(ctx)
@@ -32,9 +37,9 @@ func (db *Server) PassLostIDs(ctx context.Context, conn *pgx.Conn) (started time
 		}
 	}
 	if err != nil {
-		db.passed.Store(0)
 		return started, fmt.Errorf("take lost transaction ids out of use: %w", err)
 	}
+	db.passed.Store(recovered.UnixMicro())
 	return started, nil
 }
 

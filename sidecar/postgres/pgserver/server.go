@@ -57,7 +57,7 @@ type common struct {
 	answered   atomic.Pointer[time.Time] // see Answered
 	urgency    atomic.Pointer[Urgency]   // see HurryFor
 	slowLogins atomic.Int32              // see watchLogin
-	passed     atomic.Int64              // start time of the server for which PassLostIDs has run, in Unix microseconds
+	passed     atomic.Int64              // start time of the checkpointer for which PassLostIDs has run, in Unix microseconds
 
 	waits   waits            // see Activity
 	commits chan commitsSeen // holds the last call of NoteCommits, until BreakDeadlocks takes it
