@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/refusal"
@@ -26,11 +28,8 @@ func (g *Gateway) askForTag(o routing.Request) error {
 		return strings.EqualFold(name, entry.TagSetting) || strings.EqualFold(name, localserver.TagIfChosen)
 	})
 	value, _ := pgwire.Setting(o.Parameters, config.KeepSetting)
-	keep, valid := config.ParseKeep(value)
-	switch {
-	case value == "":
-		keep = g.cfg.Region.KeepsSessions()
-	case !valid:
+	keep, valid := g.choiceOf(value)
+	if !valid {
 		r := refusal.New(refusal.CodeInvalidValue, "invalid value for parameter %q: %q", config.KeepSetting, value)
 		r.Hint = "It is safe, always or off."
 		return r
@@ -56,29 +55,48 @@ func (r *recovery) honourChoice(next *routing.Backend, loses bool) error {
 		locker = r.survey.Locker(&s.track.Usage().Calls)
 	}
 	s.mu.Unlock()
-	switch {
-	case locker != "":
-		return errors.New(locker + " may have taken an advisory lock")
-	case loses && ends:
-		return errors.New("its transaction has named an advisory lock, or " + config.KeepSetting)
-	case !loses && !named && localserver.TaggingIn(next.Greeting).Tag != 0: // so it has not chosen off at its log-in
+	if !loses && !named && localserver.TaggingIn(next.Greeting).Tag != 0 { // so it has not chosen off at its log-in
 		return nil
 	}
 	value, err := askChoice(next.Conn)
 	if err != nil {
 		return err
 	}
-	keep, valid := config.ParseKeep(value)
-	if value == "" {
-		keep, valid = r.gateway.cfg.Region.KeepsSessions(), true
-	}
+	keep, valid := r.gateway.choiceOf(value)
+	r.keep = keep
 	switch {
+	case locker != "":
+		return errors.New(locker + " may have taken an advisory lock")
+	case loses && ends:
+		return errors.New("its transaction has named an advisory lock, or " + config.KeepSetting)
 	case !valid:
 		return fmt.Errorf("its %s is none of safe, always and off", config.KeepSetting)
 	case keep == config.KeepOff, keep == config.KeepSafe && loses:
 		return fmt.Errorf("its %s is %s", config.KeepSetting, keep)
 	}
 	return nil
+}
+
+// recallChoice finds the choice of a session whose state the next server does not get. If that fails, the choice stays unknown.
+func (r *recovery) recallChoice(next *routing.Backend) {
+	s := r.session
+	s.mu.Lock()
+	known := r.state.After(s.track)
+	s.mu.Unlock()
+	if known.RestoreSetting(next.Conn, config.KeepSetting) != nil {
+		return
+	}
+	if value, err := askChoice(next.Conn); err == nil {
+		r.keep, _ = r.gateway.choiceOf(value)
+	}
+}
+
+// choiceOf reads a session's value of config.KeepSetting.
+func (g *Gateway) choiceOf(value string) (_ config.Keep, valid bool) {
+	if value == "" {
+		return g.cfg.Region.KeepsSessions(), true
+	}
+	return config.ParseKeep(value)
 }
 
 // askChoice returns the value of config.KeepSetting in a server session; empty: it has none.
@@ -95,11 +113,23 @@ func askChoice(conn io.ReadWriter) (string, error) {
 	return rows[0][0], nil
 }
 
-// endsWithTransaction ends a session whose transaction the log does not have.
-func endsWithTransaction(why error) *refusal.Error {
-	r := refusal.New(codeSerializationFailure, "terminating connection because the leader has changed; the transaction was not committed")
-	r.Detail, r.Hint = fmt.Sprintf("The session does not go on, because %v.", why), "Connect again, and repeat the transaction."
-	return r
+// failoverError returns gateway.failover_error, or the cluster's default.
+func (g *Gateway) failoverError() config.FailoverError {
+	byDefault := config.FailoverSerialization
+	if g.cfg.Region.FoundedAt() >= catalog.LevelConnectionErrors {
+		byDefault = config.FailoverConnection
+	}
+	return cmp.Or(g.cfg.Region.Gateway.FailoverError, byDefault)
 }
 
-const codeSerializationFailure = "40001"
+// endsWithTransaction ends a session whose transaction the log does not have. Programs recognize a lost connection by
+// the class of its error, and a crashed server never sends class 40. So only those get 40001 that are known to expect it.
+func (r *recovery) endsWithTransaction(why error) *refusal.Error {
+	const changed = "terminating connection because the leader has changed"
+	because := fmt.Sprintf("The session does not go on, because %v.", why)
+	if r.keep != config.KeepAlways && r.gateway.failoverError() == config.FailoverConnection {
+		return refusal.New(refusal.CodeConnectionFailure, changed).Settled(r.transaction, false).Because(because)
+	}
+	return &refusal.Error{Code: refusal.CodeSerializationFailure, Message: changed + "; the transaction was not committed",
+		Detail: because, Hint: "Connect again, and repeat the transaction."}
+}

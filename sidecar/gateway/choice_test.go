@@ -72,7 +72,7 @@ func testKeptChoices(t *testing.T, s *keptScene) {
 			}
 			got, ended := writing[i].answer()
 			if c.want == config.KeepAlways && !slices.Equal(got, []string{"E 40001", "Z I"}) || c.want == config.KeepOff && !ended ||
-				c.want == config.KeepSafe && (len(got) != 1 || !strings.HasPrefix(got[0], "FATAL 40001")) {
+				c.want == config.KeepSafe && (len(got) != 1 || !strings.HasPrefix(got[0], "FATAL 08007")) {
 				t.Errorf("%v in %v: the transaction gets %q", c, round, got)
 			}
 			idle[i].conn.Close()

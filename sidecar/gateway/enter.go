@@ -111,7 +111,7 @@ func (r *recovery) giveUp(why error) {
 	case c.loses: // an error before the end would make the client believe that its session goes on
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		r.why = endsWithTransaction(why)
+		r.why = r.endsWithTransaction(why)
 	default:
 		_ = s.tell(c.answer) // it is true whatever becomes of the session
 	}

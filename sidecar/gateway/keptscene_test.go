@@ -17,6 +17,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/paxosgroup"
+	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/sqlnotice"
 	"quorate/sidecar/gateway/routing"
@@ -50,6 +51,13 @@ func (s *keptScene) keepByDefault(keep config.Keep) {
 	}
 }
 
+// foundAt changes the log level at which the cluster was created, also while the gateways run.
+func (s *keptScene) foundAt(logLevel int) {
+	for _, d := range s.directories {
+		d.SetFoundedAt(logLevel)
+	}
+}
+
 func startKept(t *testing.T, change ...func(*Config)) *keptScene {
 	s := &keptScene{t: t, log: &sceneLog{}, leads: "r1"}
 	var dsn *url.URL
@@ -75,6 +83,7 @@ func startKept(t *testing.T, change ...func(*Config)) *keptScene {
 		}
 		s.directories = append(s.directories, config.NewDirectory(c.Region))
 		s.keepByDefault(config.KeepAlways)
+		s.foundAt(catalog.LevelMax)
 	})
 	s.admin = postgrestest.Connect(t, s.servers["r1"], "app")
 	postgrestest.Exec(t, s.admin, "CREATE TABLE written (n int, by text DEFAULT current_setting('application_name'), tag text DEFAULT current_setting('quorate.tag', true), id xid8 DEFAULT pg_current_xact_id())",

@@ -249,8 +249,11 @@ func (c *lossyConversation) checkEnding(r generatedRequest, got []string, inLog 
 	case committed:
 		c.seen["ended, committed"]++
 	}
+	if c.safe {
+		c.checkLooksLikeCrash(got)
+	}
 	// A client that writes to a connection that was closed may lose the error.
-	if c.safe && c.owed && !inLog && (strings.HasPrefix(last, "FATAL 40001") || last == "" && c.status != 'I') {
+	if c.safe && c.owed && !inLog && (strings.HasSuffix(last, "the leader has changed; the transaction was not committed") || last == "" && c.status != 'I') {
 		c.seen["ended, safe"]++
 		return
 	}
@@ -265,6 +268,7 @@ type rawClient struct {
 	t    *testing.T
 	conn net.Conn
 	*pgproto3.Frontend
+	detail string // of the error that has ended the session
 }
 
 func newRawClient(t *testing.T, dsn string) *rawClient {
@@ -299,6 +303,7 @@ func (c *rawClient) answer() (got []string, ended bool) {
 			got = append(got, fmt.Sprintf("D %s", m.Values))
 		case *pgproto3.ErrorResponse:
 			if m.Severity == "FATAL" {
+				c.detail = m.Detail
 				return append(got, "FATAL "+m.Code+" "+m.Message), true
 			}
 			got = append(got, "E "+m.Code)

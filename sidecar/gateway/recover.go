@@ -15,6 +15,7 @@ import (
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/gateway/tracker"
+	"quorate/sidecar/host/config"
 	"quorate/sidecar/shard/verdict"
 	"quorate/tracing/wait"
 )
@@ -159,6 +160,9 @@ type recovery struct {
 	plan     tracker.Plan
 	survey   *state.Survey // of the next leader's database
 
+	transaction string      // the id of the one that was open; empty: it had not written
+	keep        config.Keep // the session's choice; empty: it is not known
+
 	concluded *conclusion // nil until a server was admitted
 	refused   bool        // admitState has ended the session
 	reported  []byte      // the settings that the next server has reported
@@ -223,7 +227,7 @@ func (r *recovery) decide(life context.Context, o routing.Request) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r.plan = s.track.AfterLoss(r.findings)
+	r.plan, r.transaction = s.track.AfterLoss(r.findings), s.track.Transaction()
 	if r.plan.Action == tracker.End {
 		return errors.New(r.plan.Reason)
 	}
@@ -264,7 +268,7 @@ func (r *recovery) admit(ctx context.Context, next *routing.Backend, leader rout
 		return err
 	}
 	r.survey = survey
-	err = r.admitState(survey)
+	err = r.admitState(next, survey)
 	r.refused = err != nil
 	return err
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/gateway/tracker"
 )
@@ -42,14 +43,22 @@ func (k *keeping) awaitsVerdict() bool {
 }
 
 // admitState returns why the session ends although the next leader would take it. survey is of that leader.
-func (r *recovery) admitState(survey *state.Survey) error {
-	answer, err := r.endForState(survey)
-	_ = r.session.tell(answer) // it is true whatever becomes of the session
+func (r *recovery) admitState(next *routing.Backend, survey *state.Survey) error {
+	s := r.session
+	answer, loses, err := r.endForState(survey)
+	_ = s.tell(answer) // it is true whatever becomes of the session
+	if loses {
+		r.recallChoice(next)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		r.why = r.endsWithTransaction(err)
+	}
 	return err
 }
 
-// endForState is admitState, and returns the rest of a successful answer for the client.
-func (r *recovery) endForState(survey *state.Survey) (answer []byte, err error) {
+// endForState is admitState. It returns the rest of a successful answer for the client, or that the client has lost its
+// transaction.
+func (r *recovery) endForState(survey *state.Survey) (answer []byte, loses bool, err error) {
 	s := r.session
 	last := s.database.routines.Load() // before formerChanger, which is set before this changes
 	s.mu.Lock()
@@ -64,10 +73,10 @@ func (r *recovery) endForState(survey *state.Survey) (answer []byte, err error) 
 		reason = changer + " may have changed it unseen"
 	}
 	if reason == "" {
-		return nil, nil
+		return nil, false, nil
 	}
 	if r.concluded != nil { // with an earlier server
-		return nil, errors.New(reason)
+		return nil, false, errors.New(reason)
 	}
 	trusted := former == "" && !survey.Weakens(calls) // else the log may have a transaction without the tag
 	switch action := r.plan.Action; {
@@ -75,9 +84,7 @@ func (r *recovery) endForState(survey *state.Survey) (answer []byte, err error) 
 		answer = s.track.Conclude(r.plan)
 	case action == tracker.Continue && r.plan.Doomed, action != tracker.Continue && trusted:
 		s.track.Conclude(r.plan)
-		err = errors.New(reason)
-		r.why = endsWithTransaction(err)
-		return nil, err
+		return nil, true, errors.New(reason)
 	}
-	return answer, &unkeptError{reason: reason, replaced: true}
+	return answer, false, &unkeptError{reason: reason, replaced: true}
 }

@@ -70,7 +70,7 @@ func idleSessionsAcrossFailover(t *testing.T, c *Cluster) {
 	}
 	waiting, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if _, err := safe.WaitForNotification(waiting); sqlState(err) != "40001" || !safe.IsClosed() {
+	if _, err := safe.WaitForNotification(waiting); sqlState(err) != "08007" || !safe.IsClosed() {
 		t.Errorf("with the default of a new cluster, a session that has lost its transaction gets %v", err)
 	}
 	must(t, inBlock, "ROLLBACK")

@@ -25,6 +25,9 @@ const (
 	CodeWarning           = "01000"
 )
 
+// CodeSerializationFailure says that a transaction was lost with its leader, to programs that have a rule for it.
+const CodeSerializationFailure = "40001"
+
 // ElsewhereOrLater is the hint where another region may do better.
 const ElsewhereOrLater = "Connect to another region, or try again later."
 

@@ -86,6 +86,26 @@ func (s *State) change(c tracker.Changes) {
 	s.settings = append(settings, identity...)
 }
 
+// RestoreSetting gives a server the session's value of one setting, whose name is in lower case.
+func (s *State) RestoreSetting(conn io.ReadWriter, name string) error {
+	for _, setting := range slices.Backward(s.settings) {
+		var request script.Script
+		switch {
+		case sqltext.Lower(setting.Name) != name:
+			continue
+		case setting.Command != "":
+			request.Run(setting.Command)
+		case setting.Null:
+			return nil
+		default:
+			request.Run("SELECT pg_catalog.set_config($1, $2, false)", name, setting.Value)
+		}
+		_, _, err := request.Send(conn)
+		return err
+	}
+	return nil
+}
+
 // CheckCommits returns an error if the client of a new session may have been told of commits that the log
 // lacks. committed says that it is about to be told of one that the log has.
 func CheckCommits(conn io.ReadWriter, committed bool) error {

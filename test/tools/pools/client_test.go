@@ -68,7 +68,7 @@ func (c *client) work(ctx context.Context, p *pace) error {
 			c.succeeded = append(c.succeeded, n)
 		}
 		c.mu.Unlock()
-		if !warms && !strings.HasPrefix(answer, "error 40001 ") {
+		if !warms && !strings.HasPrefix(answer, "error 40001 ") && !strings.Contains(answer, notCommitted) {
 			n++
 		}
 		if p.busy.Load() || warms {

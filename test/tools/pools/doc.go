@@ -11,7 +11,7 @@
 //	ok
 //	error SQLSTATE TEXT   the SQLSTATE is "-" if the library gives none
 //
-// The test repeats a write only after 40001, and the table has no key that would hide a second copy. A tap
-// between each client and the gateway sees the sessions end, because pools hide that, and because some
-// drivers drop the last message of a connection.
+// The test repeats a write only if its error says that it was not committed, and the table has no key that would
+// hide a second copy. A tap between each client and the gateway sees the sessions end, because pools hide
+// that, and because some drivers drop the last message of a connection.
 package pools

@@ -75,7 +75,7 @@ func (sum *tally) addSessions(c *client) {
 	}
 }
 
-const heading = "client\tsuccesses\tnot committed\tdoubled\ttorn\twrong tenant\tfailovers\t40001, went on\t40001, ended\tended otherwise\t" +
+const heading = "client\tsuccesses\tnot committed\tdoubled\ttorn\twrong tenant\tfailovers\t40001, went on\tlost, ended\tended otherwise\t" +
 	"closed by client\tspares ended"
 
 func (sum tally) String() string {

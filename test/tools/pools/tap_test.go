@@ -197,9 +197,12 @@ func (p *tap) seen() (all []session) {
 	return all
 }
 
+// notCommitted is in the message of an error that ends a session with its transaction.
+const notCommitted = "the leader has changed; the transaction was not committed"
+
 // lostTransaction reports whether the session was ended for a transaction that it had open.
 func (s session) lostTransaction() bool {
-	return s.lastError != nil && s.lastError.Code == "40001" && (s.inBlock || s.asked)
+	return s.lastError != nil && strings.HasPrefix(s.lastError.Code, "08") && strings.HasSuffix(s.lastError.Message, notCommitted) && (s.inBlock || s.asked)
 }
 
 var particulars = regexp.MustCompile(`\br\d(:\w+)*`)
