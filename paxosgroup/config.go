@@ -47,6 +47,8 @@ type Config struct {
 	// Receiving reports whether bytes of a large Promise or Learn message have just arrived from a replica, for this group
 	// or another. It only moves deadlines: see prolong.go. Nil means never.
 	Receiving func(from ReplicaID) bool
+
+	ranking Ranking // see SetRanking
 }
 
 func (c *Config) fillDefaults() {

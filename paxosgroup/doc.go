@@ -66,7 +66,7 @@
 // it first asks a quorum; a follower asks the leader (read.go). A leader that has had no lease for a LeaseDuration steps down. One
 // that hands over (transfer.go) stops, drains, stops using its lease, and only
 // then tells its successor, whose Prepare names the leadership whose lease it
-// may pass.
+// may pass. The caller chooses that successor, also for a leader that resigns (successor.go).
 //
 // # Using it
 //

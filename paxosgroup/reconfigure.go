@@ -210,14 +210,14 @@ func (r *Replica) settle() {
 }
 
 // leave hands leadership over because this replica was removed, or no longer has a
-// database, to the voter that has most.
+// database, to the voter that the Ranking names.
 func (r *Replica) leave() {
-	to := r.nextInLine()
-	if to == nil {
+	to := r.askRanking()
+	if to == 0 {
 		r.stepDown(leftOut)
 		return
 	}
-	r.beginTransfer(to.id, leftOut)
+	r.beginTransfer(to, leftOut)
 }
 
 // changeState returns the state of a change as shown in Status.

@@ -148,26 +148,6 @@ func (r *Replica) onHandOver(m Message) {
 	})
 }
 
-// nextInLine returns the voter whose database has applied most, and so could take
-// writes first, among those heard from recently; of equal ones, the one that holds most
-// of the log. It is nil if there is none.
-func (r *Replica) nextInLine() (to *peer) {
-	ahead := func(a, b *peer) bool {
-		if a.applied != b.applied {
-			return a.applied > b.applied
-		}
-		return max(a.acked, a.chosen) > max(b.acked, b.chosen)
-	}
-	for _, p := range r.peers {
-		m, _ := r.membership.Member(p.id)
-		near := r.now < p.lastHeard.Add(r.cfg.LeaseDuration/2)
-		if m.Kind == Voter && near && (to == nil || ahead(p, to)) {
-			to = p
-		}
-	}
-	return to
-}
-
 // onTimeoutNow campaigns without a pre-vote, and passes the lease of the leadership
 // that sent it.
 func (r *Replica) onTimeoutNow(m Message) {
@@ -186,23 +166,24 @@ func (r *Replica) onTimeoutNow(m Message) {
 	}
 }
 
-// Resign gives up leadership and its lease at once. Nothing is drained: the successor
-// finds what was in flight during phase 1. The other replicas learn why.
+// Resign gives up leadership and its lease at once. Nothing is drained: the successor, whom
+// the Ranking names, finds what was in flight during phase 1. The other replicas learn why.
 func (r *Replica) Resign(now Instant, why Reason) {
 	r.clock(now)
 	if r.stage == idle {
 		return
 	}
-	to := r.nextInLine()
-	leading := r.stage == proposing
-	r.stepDown(why)
-	if leading && to != nil {
-		r.successor = to.id
+	if r.stage == proposing {
+		to := r.askRanking()
+		r.stepDown(why)
+		r.successor = to
+	} else {
+		r.stepDown(why)
 	}
 	r.electionAt = r.now.Add(r.cfg.LeaseDuration + r.random(r.electionTimeout()))
 }
 
-// ResignTo is Resign with a successor of the caller's choice. If that is no other voter with a database, Resign chooses.
+// ResignTo is Resign with a successor of the caller's choice. If that is no other voter with a database, the Ranking chooses.
 func (r *Replica) ResignTo(now Instant, to ReplicaID, why Reason) {
 	leading := r.stage == proposing
 	r.Resign(now, why)

@@ -148,6 +148,11 @@ func (g *Group) SetApplied(s paxosgroup.Slot) {
 	}
 }
 
+// SetRanking sets who chooses the successor of a leader that resigns; see paxosgroup.
+func (g *Group) SetRanking(rank paxosgroup.Ranking) {
+	g.runner.tell(func(paxosgroup.Instant) { g.engine.core.SetRanking(rank) })
+}
+
 // Resign gives up leadership and lease. The other replicas learn why.
 func (g *Group) Resign(why paxosgroup.Reason) {
 	g.runner.tell(func(now paxosgroup.Instant) { g.engine.Resign(now, why) })
