@@ -90,9 +90,6 @@ func (f followers) behind(limit time.Duration) string {
 	return fmt.Sprintf("replay in %s is more than %v behind", strings.Join(names, ", "), limit)
 }
 
-// failoverWaitMax is how far the foremost region that could lead may be behind before HEALTH says so.
-const failoverWaitMax = 10 * time.Second
-
 // slowFailover says that each region which could take over would first have much to replay; "": one
 // would not, or none could take over.
 func (f followers) slowFailover() string {
@@ -101,7 +98,7 @@ func (f followers) slowFailover() string {
 		if !r.CouldLead() {
 			continue
 		}
-		if r.Lag <= failoverWaitMax {
+		if r.CouldTakeOver() {
 			return ""
 		}
 		lags = append(lags, fmt.Sprintf("%s %v", r.Name, r.Lag.Round(time.Second)))
@@ -109,7 +106,7 @@ func (f followers) slowFailover() string {
 	if lags == nil {
 		return ""
 	}
-	return fmt.Sprintf("a failover would have to wait for replay: every region that could take over is more than %v behind (%s)", failoverWaitMax, strings.Join(lags, ", "))
+	return fmt.Sprintf("a failover would have to wait for replay: every region that could take over is more than %v behind (%s)", admin.TakeOverLagMax, strings.Join(lags, ", "))
 }
 
 // NoFollowerSeedable is the value of the metric: 1 while this region leads and has that alarm.

@@ -71,7 +71,7 @@ func TestSlowFailover(t *testing.T) {
 	region := func(name, kind, state string, lag time.Duration) admin.RegionStatus {
 		return admin.RegionStatus{Name: name, Kind: kind, Reachable: true, Healthy: true, State: state, Lag: lag}
 	}
-	slow, near := region("slow", "voter", admin.StateFollowing, time.Minute), region("near", "voter", admin.StateFollowing, failoverWaitMax)
+	slow, near := region("slow", "voter", admin.StateFollowing, time.Minute), region("near", "voter", admin.StateFollowing, admin.TakeOverLagMax)
 	learner, stopped := region("learner", "learner", admin.StateFollowing, 0), region("stopped", "voter", admin.StateStopped, 0)
 	for _, tc := range []struct {
 		name   string

@@ -3,6 +3,7 @@ package diagnosis
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/status/admin"
@@ -15,8 +16,9 @@ import (
 type Quorum struct {
 	Voters, Phase1, Phase2 int // as in the cluster's membership
 	Voting                 int // voters that take part now
-	Databases, Leaders     int // voters with a database, and those of them that could lead now
+	Databases, Leaders     int // voters with a database, and those of them that could lead now, without a long replay
 
+	behind []string            // voters that could lead only after a long replay
 	status admin.ClusterStatus // that it was counted from
 }
 
@@ -34,8 +36,10 @@ func QuorumOf(v admin.ClusterStatus, reports []*diagnosispb.Report) Quorum {
 		}
 		if r.Kind == config.KindVoter || r.Kind == "" && r.Standing == "" {
 			q.Databases++
-			if takesPart && r.CouldLead() {
+			if takesPart && r.CouldTakeOver() {
 				q.Leaders++
+			} else if takesPart && r.CouldLead() {
+				q.behind = append(q.behind, r.Name)
 			}
 		}
 	}
@@ -80,6 +84,9 @@ func (q Quorum) Findings() []*diagnosispb.Finding {
 		take = "takes"
 	}
 	f.Problem += fmt.Sprintf(": of %s, %d %s part and %d can lead", Counted(q.Voters, "voting region"), q.Voting, take, q.Leaders)
+	if len(q.behind) > 0 {
+		f.Problem += fmt.Sprintf("; replay in %s is more than %v behind, and a failover would wait for it", strings.Join(q.behind, ", "), admin.TakeOverLagMax)
+	}
 	return []*diagnosispb.Finding{f}
 }
 
