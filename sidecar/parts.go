@@ -50,7 +50,9 @@ func (p *process) newParts(c shard.Config) *parts {
 		Doubt: p.gateway.Local().Doubt(), Result: p.gateway.Local().Results().Take,
 		Explain: p.gateway.Local().EarlyCommits().Explain, Blame: p.gateway.Local().EarlyCommits().Blame})
 	shards := r.Shards()
-	feed := changefeed.New(p.cfg, c.ClusterID, shards, p.registry)
+	remote := &shardlog.Remote{Clients: p.peers, ClusterID: c.ClusterID, Region: p.cfg.Region, RecoveryGap: shards.RecoveryGap,
+		IsGateway: func(m paxosgroup.Member) bool { return cluster.IsGateway(p.cfg, m) }}
+	feed := changefeed.New(p.cfg, c.ClusterID, shards, remote, p.registry)
 	if p.cfg.Feed.Enabled {
 		shards.AddConsumer(shardlog.Reading(shardlog.Feed, feed.Consumed))
 		shards.AddToStatus(feed.AddToStatus)
@@ -69,8 +71,7 @@ func (p *process) newParts(c shard.Config) *parts {
 		placer:   control.NewPlacer(p.cfg, c.ClusterID, shards, c.Clients),
 		comparer: comparer,
 		patrol:   patrolling,
-		remote: &shardlog.Remote{Clients: p.peers, ClusterID: c.ClusterID, Region: p.cfg.Region,
-			IsGateway: func(m paxosgroup.Member) bool { return cluster.IsGateway(p.cfg, m) }},
+		remote:   remote,
 	}
 }
 

@@ -165,16 +165,6 @@ func (s *Shard) Needs(slot paxosgroup.Slot) paxosgroup.Slot {
 	return s.view.runs.Needs(slot)
 }
 
-// LacksPieces reports whether this region's log may have lost pieces of the transaction that commits in a slot.
-func (s *Shard) LacksPieces(ctx context.Context, commit paxosgroup.Slot) (lacks bool, err error) {
-	base := s.group.Status().Base
-	err = s.mu.Await(ctx, func() bool {
-		lacks = s.view.runs.Lacks(commit, base)
-		return s.view.learned >= commit
-	})
-	return lacks, err
-}
-
 // keptAfter returns the highest slot up to limit at which the log can be cut without dividing a transaction that
 // commits later than limit.
 func (v *logView) keptAfter(limit paxosgroup.Slot) paxosgroup.Slot {

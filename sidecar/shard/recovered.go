@@ -31,6 +31,21 @@ func (s *Shard) RecoveredAt() paxosgroup.Slot {
 	return s.set.recovered.Ends[s.name]
 }
 
+// RecoveryGap returns the slot up to which the change feed has a gap because of a recovery; 0 if there was none. Consumers may
+// have seen commits that the recovery has lost.
+func (set *Set) RecoveryGap(shard string) paxosgroup.Slot {
+	if set.recovered == nil {
+		return 0
+	}
+	end := set.recovered.Ends[shard]
+	// After an adoption the stream stays, and may be complete. But the adopted commits are in no log, so it gets a gap too: the next
+	// slot has no transaction, because a term's opening comes first.
+	if end > 0 && len(set.recovered.Continued) > 0 {
+		end++
+	}
+	return end
+}
+
 // FormerClusterIDs returns those that the cluster had before recoveries.
 func (s *Shard) FormerClusterIDs() []string { return s.set.recovered.FormerIDs() }
 

@@ -24,6 +24,7 @@ import (
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/host/credentials"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/shard/shardlog"
 	"quorate/sidecar/status/admin"
 )
 
@@ -39,6 +40,7 @@ type Feed struct {
 	cfg       *config.Config
 	clusterID uint64
 	shards    Shards
+	remote    *shardlog.Remote
 	log       *slog.Logger
 	store     storeProbe
 	watch     feed.Watch // of the embedded server
@@ -67,8 +69,8 @@ func (s serverState) notCopied() string {
 }
 
 // New returns a feed that does not run yet, and registers its metrics.
-func New(cfg *config.Config, clusterID uint64, shards Shards, reg prometheus.Registerer) *Feed {
-	f := &Feed{cfg: cfg, clusterID: clusterID, shards: shards, log: shards.Main().Logger(), publishers: make(map[string]*feed.Publisher)}
+func New(cfg *config.Config, clusterID uint64, shards Shards, remote *shardlog.Remote, reg prometheus.Registerer) *Feed {
+	f := &Feed{cfg: cfg, clusterID: clusterID, shards: shards, remote: remote, log: shards.Main().Logger(), publishers: make(map[string]*feed.Publisher)}
 	f.store.try = feed.ProbeStore
 	// Other regions get this one's status before Run knows the members.
 	f.server.owesCopy = len(cfg.FeedServers()) > 1 && feed.HasOnlyCopy(f.storeDir())
@@ -198,7 +200,7 @@ func (f *Feed) Carrying(ctx context.Context) bool {
 	if s == nil || !s.Clustered() || s.Carrying(ctx, carryStall) {
 		return true
 	}
-	// A new region's log lacks the first commits of the pause, so only this one can publish them.
+	// A new region's log lacks the first commits of the pause, so they should be published while this one is there.
 	return s.Carried(carryStall) && slices.ContainsFunc(slices.Collect(maps.Values(statuses)), func(st feed.Status) bool {
 		return !st.Interrupted.IsZero() || st.Lag(time.Now()) > time.Second
 	})
@@ -390,7 +392,7 @@ func (f *Feed) removeDepartedServers(ctx context.Context, server *feed.Server) e
 // publish publishes the shard's log while this region leads the shard's group, also
 // when it is folded: its last changes may be left.
 func (f *Feed) publish(ctx context.Context, s *shard.Shard, cfg feed.Config) error {
-	cfg.Shard, cfg.Group, cfg.Source, cfg.Logger = s.Name(), uint32(s.GroupID()), source{s}, s.Logger()
+	cfg.Shard, cfg.Group, cfg.Source, cfg.Logger = s.Name(), uint32(s.GroupID()), newSource(ctx, s, f.remote), s.Logger()
 	publisher, err := feed.New(cfg)
 	if err != nil {
 		return err

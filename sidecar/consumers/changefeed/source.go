@@ -2,7 +2,7 @@ package changefeed
 
 import (
 	"context"
-	"errors"
+	"time"
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
@@ -12,28 +12,32 @@ import (
 )
 
 // source reads a shard's log for its publisher. The feed has the first database alone.
-type source struct{ shard *shard.Shard }
+type source struct {
+	shard *shard.Shard
+	log   *longestLog
+	group shardlog.Group // reads log
+}
+
+// newSource returns a source that asks other regions for what this one lacks, until ctx ends. That is not the context of a
+// Read, because the publisher reads the fragments of a batch afterwards.
+func newSource(ctx context.Context, s *shard.Shard, remote *shardlog.Remote) source {
+	remote = remote.SinceRecovery()
+	lastBase := func(region string) paxosgroup.Slot { return s.Peers().Heard(region).Base }
+	return source{
+		shard: s, group: remote.Behind(ctx, s.Name(), s.Group()),
+		log: &longestLog{shard: s.Name(), own: s.Group(), remote: remote, lastBase: lastBase},
+	}
+}
 
 // Read implements feed.Source.
 func (s source) Read(ctx context.Context, from uint64) (feed.Batch, error) {
-	group := s.shard.Group()
-	// Consumers may have seen commits that a recovery has lost, so the new stream begins with a gap.
-	recovered := s.shard.RecoveredAt()
-	// After an adoption the stream stays, and may be complete. But the adopted commits are in no log, so it gets a gap too: the next
-	// slot has no transaction, because a term's opening comes first.
-	if recovered > 0 && len(s.shard.ContinuedClusterIDs()) > 0 {
-		recovered++
+	if recovered := s.log.remote.RecoveryGap(s.shard.Name()); paxosgroup.Slot(from) <= recovered {
+		return feed.Batch{}, &feed.CutError{Base: uint64(s.resumesAfter(ctx, recovered))}
 	}
-	if base := max(group.Status().Base, recovered); paxosgroup.Slot(from) <= base {
-		return feed.Batch{}, &feed.CutError{Base: uint64(base)}
-	}
-	reader := shardlog.NewDatabaseReader(group, paxosgroup.Slot(from), entry.FirstDatabase)
+	reader := shardlog.NewDatabaseReader(s.group, paxosgroup.Slot(from), entry.FirstDatabase)
 	entries, err := reader.Next(ctx, 1<<20)
-	if cut, ok := errors.AsType[*shardlog.TruncatedError](err); ok {
-		return feed.Batch{}, &feed.CutError{Base: uint64(cut.Base)}
-	}
 	if err != nil {
-		return feed.Batch{}, err
+		return feed.Batch{}, s.log.failure(ctx, paxosgroup.Slot(from), err, time.Now())
 	}
 	b := feed.Batch{Next: uint64(reader.Position())}
 	for _, e := range entries {
@@ -46,22 +50,23 @@ func (s source) Read(ctx context.Context, from uint64) (feed.Batch, error) {
 		case entry.TypeTransaction:
 			item.Trace = s.shard.Commits().TraceContext(&e)
 		case entry.TypeCommit:
-			// Its pieces may lie before the beginning of the log. Then the gap reaches up to here.
-			switch lacks, err := s.shard.LacksPieces(ctx, e.Slot); {
-			case err != nil:
-				return feed.Batch{}, err
-			case lacks && len(b.Items) == 0:
-				return feed.Batch{}, &feed.CutError{Base: uint64(e.Slot)}
-			case lacks:
-				b.Next = uint64(e.Slot)
-				return b, nil
-			}
 			item.Trace = s.shard.Commits().TraceContext(&e)
-			item.Fragments = func(yield func([]byte) error) error { return reader.Fragments(e, yield) }
+			item.Fragments = func(yield func([]byte) error) error {
+				// Its pieces may lie before the beginning of every log. Then the gap reaches up to here.
+				return s.log.failure(context.WithoutCancel(ctx), e.Slot, reader.Fragments(e, yield), time.Now())
+			}
 		default:
 			continue
 		}
 		b.Items = append(b.Items, item)
 	}
 	return b, nil
+}
+
+// resumesAfter returns where the gap of a recovery ends. It includes what was truncated since, so that consumers get one gap.
+func (s source) resumesAfter(ctx context.Context, recovered paxosgroup.Slot) paxosgroup.Slot {
+	if s.group.Status().Base <= recovered {
+		return recovered
+	}
+	return max(recovered, s.log.base(context.WithoutCancel(ctx)))
 }

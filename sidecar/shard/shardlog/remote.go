@@ -39,6 +39,17 @@ type Remote struct {
 	Region    string // this one
 	// IsGateway, unless nil, names the members that are never asked, so that nothing waits for one that is down.
 	IsGateway func(paxosgroup.Member) bool
+	// RecoveryGap, unless nil, returns the slot up to which a recovery has made a shard's log an incomplete history; 0: none has.
+	RecoveryGap func(shard string) paxosgroup.Slot
+
+	sinceRecovery bool
+}
+
+// SinceRecovery returns a Remote to which the other regions' logs begin after the gap of the last recovery. Only its
+// survivors know of that gap, so a region that has joined later learns it from them.
+func (r Remote) SinceRecovery() *Remote {
+	r.sinceRecovery = true
+	return &r
 }
 
 // UnreachableError says that no region that answered has a slot, and that others may have it.
@@ -72,15 +83,26 @@ func (r *Remote) read(ctx context.Context, region, shard string, from paxosgroup
 type regionBase struct {
 	region string
 	base   paxosgroup.Slot
+	gap    paxosgroup.Slot // see Remote.RecoveryGap
 }
 
 // bases asks all other members at once. The nearest comes first.
 func (r *Remote) bases(ctx context.Context, shard string, group Group) (answers []regionBase, silent []string) {
 	all := fanout.Ask(ctx, r.Others(group), baseWithin, func(ctx context.Context, region string) (regionBase, error) {
 		reply, err := r.read(ctx, region, shard, 0, 0)
-		return regionBase{region, paxosgroup.Slot(reply.GetBase())}, err
+		return regionBase{region, paxosgroup.Slot(reply.GetBase()), paxosgroup.Slot(reply.GetRecoveryGap())}, err
 	})
-	return all.NearestFirst(), all.Silent()
+	answers = all.NearestFirst()
+	if r.sinceRecovery {
+		var gap paxosgroup.Slot
+		for _, a := range answers {
+			gap = max(gap, a.gap)
+		}
+		for i := range answers {
+			answers[i].base = max(answers[i].base, gap)
+		}
+	}
+	return answers, all.Silent()
 }
 
 // LowestBase returns the slot after which the longest log of a shard begins, among this region and the members
@@ -100,7 +122,7 @@ func (r *Remote) LowestBase(ctx context.Context, shard string, group Group) (pax
 // Holders lists the members that answer and have the entries after a slot, this region included.
 func (r *Remote) Holders(ctx context.Context, shard string, group Group, after paxosgroup.Slot) (regions []string) {
 	answers, _ := r.bases(ctx, shard, group)
-	for _, a := range append(answers, regionBase{r.Region, group.Status().Base}) {
+	for _, a := range append(answers, regionBase{region: r.Region, base: group.Status().Base}) {
 		if a.base <= after {
 			regions = append(regions, a.region)
 		}
@@ -179,13 +201,14 @@ func (g extendedGroup) Read(from paxosgroup.Slot, maxBytes int) ([]paxosgroup.De
 
 // Register lets other regions read this region's logs. find returns the group of a shard.
 func (r *Remote) Register(server *grpc.Server, find func(shard string) (Group, error)) {
-	shardlogpb.RegisterLogsServer(server, &logsService{clusterID: r.ClusterID, find: find})
+	shardlogpb.RegisterLogsServer(server, &logsService{clusterID: r.ClusterID, find: find, recoveryGap: r.RecoveryGap})
 }
 
 type logsService struct {
 	shardlogpb.UnimplementedLogsServer
-	clusterID uint64
-	find      func(shard string) (Group, error)
+	clusterID   uint64
+	find        func(shard string) (Group, error)
+	recoveryGap func(shard string) paxosgroup.Slot // may be nil
 }
 
 // Read implements shardlogpb.LogsServer.
@@ -198,6 +221,9 @@ func (s *logsService) Read(_ context.Context, r *shardlogpb.ReadRequest) (*shard
 		return nil, status.Error(codes.NotFound, err.Error())
 	}
 	reply := &shardlogpb.ReadReply{Base: uint64(group.Status().Base)}
+	if s.recoveryGap != nil {
+		reply.RecoveryGap = uint64(s.recoveryGap(r.Shard))
+	}
 	if r.From <= reply.Base {
 		return reply, nil
 	}

@@ -46,7 +46,7 @@ func (c connections) Conn(region string) (*grpc.ClientConn, error) {
 
 func TestReadingFromOtherRegions(t *testing.T) {
 	others := connections{}
-	remote := &Remote{Clients: others, ClusterID: 1, Region: "r1"}
+	remote := &Remote{Clients: others, ClusterID: 1, Region: "r1", RecoveryGap: func(string) paxosgroup.Slot { return 4 }}
 	for region, base := range map[string]paxosgroup.Slot{"r2": 5, "r3": 2} {
 		listener, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -71,6 +71,13 @@ func TestReadingFromOtherRegions(t *testing.T) {
 	}
 	if _, err := next(2); !reflect.DeepEqual(err, &TruncatedError{Base: 2}) {
 		t.Errorf("a slot that no region has: %v", err)
+	}
+	sinceRecovery := remote.SinceRecovery().Behind(t.Context(), "main", truncatedGroup{7})
+	if _, err := sinceRecovery.Read(4, 1); !reflect.DeepEqual(err, &TruncatedError{Base: 4}) {
+		t.Errorf("a slot from before a recovery: %v", err)
+	}
+	if _, err := sinceRecovery.Read(5, 1); err != nil {
+		t.Errorf("the first slot after a recovery: %v", err)
 	}
 	delete(others, "r3")
 	if _, err := next(4); !reflect.DeepEqual(err, &UnreachableError{Regions: []string{"r3"}}) {

@@ -95,6 +95,7 @@ type ReadReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Base          uint64                 `protobuf:"varint,1,opt,name=base,proto3" json:"base,omitempty"` // the log begins after this slot
 	Entries       []*Entry               `protobuf:"bytes,2,rep,name=entries,proto3" json:"entries,omitempty"`
+	RecoveryGap   uint64                 `protobuf:"varint,3,opt,name=recovery_gap,json=recoveryGap,proto3" json:"recovery_gap,omitempty"` // see Remote.RecoveryGap; 0: this region knows of no recovery
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -141,6 +142,13 @@ func (x *ReadReply) GetEntries() []*Entry {
 		return x.Entries
 	}
 	return nil
+}
+
+func (x *ReadReply) GetRecoveryGap() uint64 {
+	if x != nil {
+		return x.RecoveryGap
+	}
+	return 0
 }
 
 // Entry is a paxosgroup.Delivered.
@@ -254,10 +262,11 @@ const file_shardlog_proto_rawDesc = "" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\tR\x05shard\x12\x12\n" +
 	"\x04from\x18\x03 \x01(\x04R\x04from\x12\x1b\n" +
-	"\tmax_bytes\x18\x04 \x01(\x04R\bmaxBytes\"U\n" +
+	"\tmax_bytes\x18\x04 \x01(\x04R\bmaxBytes\"x\n" +
 	"\tReadReply\x12\x12\n" +
 	"\x04base\x18\x01 \x01(\x04R\x04base\x124\n" +
-	"\aentries\x18\x02 \x03(\v2\x1a.quorate.shardlog.v1.EntryR\aentries\"\xf3\x01\n" +
+	"\aentries\x18\x02 \x03(\v2\x1a.quorate.shardlog.v1.EntryR\aentries\x12!\n" +
+	"\frecovery_gap\x18\x03 \x01(\x04R\vrecoveryGap\"\xf3\x01\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12!\n" +
 	"\fterm_counter\x18\x02 \x01(\x04R\vtermCounter\x12!\n" +
