@@ -5,100 +5,28 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/pgsession"
-	"quorate/sidecar/cluster"
+	"quorate/sidecar/cluster/succession"
 	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/sidecar/shard/seeding"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/diagnosis"
 )
 
-// A region that was elected applies the rest of the log before it takes writes. A large
-// transaction or an index may take minutes, and no less in the regions that do the same. So
-// that is no reason to give up leadership, unless another region is through with it.
-const (
-	catchUpLook = 500 * time.Millisecond // how often the other regions are asked
-	aheadFor    = time.Second            // how long another one must have been through, at least: a hand-over takes time too
-	aheadShare  = 10                     // and this part of the time since the election: regions are rarely through at once
-)
-
-var notOpened = paxosgroup.Reason(fmt.Sprintf("its database did not open for writes within %s", promoteWithin))
+// catchUpLook is the interval at which a region that was elected looks whether it should give up.
+const catchUpLook = 500 * time.Millisecond
 
 // errOpening refuses what only a region that takes writes can do.
 var errOpening = errors.New("this region was elected, and takes no writes until its database has applied the log: see paxosctl status")
 
-// givesUp says why a region that was elected does not open its database.
-type givesUp struct {
-	why paxosgroup.Reason
-	to  admin.RegionStatus // the region that can; without a name: not known
-}
-
-// catchUp is how far a region has got that was elected.
-type catchUp struct {
-	applied  paxosgroup.Slot
-	chosen   paxosgroup.Slot
-	conflict bool // the database refuses an entry
-	stopped  bool // replay has stopped
-	waits    bool // for the log of another shard, or for what the server still has to send
-	inherits bool // the former leader's last entries are proposed again, and not all are chosen
-	sends    bool // entries are crossing a link, and more wait for it
-}
-
-// contest decides whether a region that was elected goes on, or another one should lead.
-type contest struct {
-	begun     time.Time
-	busy      time.Time            // when replay was last seen to have work
-	chosen    paxosgroup.Slot      // as of the last look
-	through   map[string]time.Time // since when other regions have had everything applied
-	preferred string
-}
-
-// lost returns why the region gives up, or nil. Time that replay or the links need does not count. others
-// asks the other regions.
-func (c *contest) lost(now time.Time, at catchUp, others func() []admin.RegionStatus) *givesUp {
-	behind, travels := at.applied < at.chosen, at.inherits && (at.sends || at.chosen > c.chosen)
-	c.chosen = at.chosen
-	switch {
-	case at.conflict:
-		return &givesUp{why: "its database refuses an entry of the log"}
-	case (behind || at.waits || travels) && !at.stopped:
-		c.busy = now
-	case now.Sub(c.busy) >= promoteWithin:
-		return &givesUp{why: notOpened}
-	}
-	if !behind {
-		return nil
-	}
-	through := make(map[string]time.Time)
-	var ahead []admin.RegionStatus
-	for _, r := range others() {
-		if r.Kind != cluster.MemberKind(paxosgroup.Voter) || r.Applied < at.chosen || unready(r) != "" {
-			continue
-		}
-		since, known := c.through[r.Name]
-		if !known {
-			since = now
-		}
-		through[r.Name] = since
-		if now.Sub(since) >= max(aheadFor, now.Sub(c.begun)/aheadShare) {
-			ahead = append(ahead, r)
-		}
-	}
-	c.through = through
-	if len(ahead) == 0 {
-		return nil
-	}
-	to := ahead[max(0, slices.IndexFunc(ahead, func(r admin.RegionStatus) bool { return r.Name == c.preferred }))]
-	return &givesUp{why: paxosgroup.Reason("region " + to.Name + " has applied the log already, and its own database has not"), to: to}
-}
-
 // catchUp returns how far this region is.
-func (se *Session) catchUp() catchUp {
+func (se *Session) catchUp() succession.Progress {
 	chosen, _ := se.group.Chosen()
 	st := se.group.Status()
 	sends := slices.ContainsFunc(st.Peers, func(p paxosgroup.PeerStatus) bool {
@@ -106,18 +34,18 @@ func (se *Session) catchUp() catchUp {
 	})
 	se.mu.Lock()
 	defer se.mu.Unlock()
-	return catchUp{
-		applied: se.role.applied, chosen: chosen, conflict: se.role.conflict != "", stopped: se.shard.stops.halt.Stop != nil,
-		inherits: !st.Opened && st.LastSlot > st.Chosen, sends: sends,
-		waits: !se.role.readsBack.IsZero() || !se.shard.IsMain() && se.set.main.role.applied < se.shard.placed.Decided,
+	return succession.Progress{
+		Applied: se.role.applied, Chosen: chosen, Conflict: se.role.conflict != "", Stopped: se.shard.stops.halt.Stop != nil,
+		Inherits: !st.Opened && st.LastSlot > st.Chosen, Sends: sends,
+		Waits: !se.role.readsBack.IsZero() || !se.shard.IsMain() && se.set.main.role.applied < se.shard.placed.Decided,
 	}
 }
 
-// untilGivenUp returns why a step that opens the database should end, or nil when ctx has
-// ended.
-func (se *Session) untilGivenUp(ctx context.Context) *givesUp {
-	begun := time.Now()
-	c := contest{begun: begun, busy: begun, preferred: se.shard.Preferred()}
+// untilGivenUp returns why a promotion should end, or nil when ctx has ended. steps counts the steps that it has begun.
+func (se *Session) untilGivenUp(ctx context.Context, steps *atomic.Int64) *succession.Withdrawal {
+	begun, preferred := time.Now(), se.shard.Preferred()
+	promotion := succession.NewPromotion(begun, se.shard.transfers.withdrawals)
+	others := func() []succession.Region { return se.shard.transfers.askRivals(ctx, preferred) }
 	tick := time.NewTicker(catchUpLook)
 	defer tick.Stop()
 	for {
@@ -133,11 +61,9 @@ func (se *Session) untilGivenUp(ctx context.Context) *givesUp {
 			continue
 		case <-tick.C:
 		}
-		others := func() []admin.RegionStatus {
-			all := se.shard.Status(ctx, true).Regions
-			return slices.DeleteFunc(all, func(r admin.RegionStatus) bool { return r.Name == se.cfg.Region })
-		}
-		if up := c.lost(time.Now(), se.catchUp(), others); up != nil && ctx.Err() == nil {
+		at := se.catchUp()
+		at.Steps = steps.Load()
+		if up := promotion.Look(time.Now(), at, se.set.OwnHandicaps(), others); up != nil && ctx.Err() == nil {
 			return up
 		}
 	}
@@ -145,14 +71,14 @@ func (se *Session) untilGivenUp(ctx context.Context) *givesUp {
 
 // stepDown returns when the leadership of ballot has ended, or could not be handed over and
 // goes on.
-func (se *Session) stepDown(ctx context.Context, ballot paxosgroup.Ballot, up *givesUp) {
-	if up.to.Name != "" {
-		if err := se.group.Transfer(ctx, up.to.ReplicaID, up.why); err != nil && ctx.Err() == nil {
-			se.log.Warn("region did not take over leadership", "peer_region", up.to.Name, "err", err)
+func (se *Session) stepDown(ctx context.Context, ballot paxosgroup.Ballot, up *succession.Withdrawal) {
+	if up.Cause == succession.Backlog {
+		if err := se.group.Transfer(ctx, up.To.ID, up.Why); err != nil && ctx.Err() == nil {
+			se.log.Warn("region did not take over leadership", "peer_region", up.To.Name, "err", err)
 		}
 		return
 	}
-	se.group.Resign(up.why)
+	se.group.ResignTo(up.To.ID, up.Why)
 	for ctx.Err() == nil {
 		changed := se.group.StatusChanged()
 		if st := se.group.Status(); st.Role != paxosgroup.Leader || st.Ballot != ballot {

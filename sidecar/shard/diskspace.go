@@ -2,10 +2,10 @@ package shard
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"quorate/paxosgroup"
+	"quorate/sidecar/cluster/succession"
 	"quorate/sidecar/status/health"
 	"quorate/tick"
 )
@@ -48,11 +48,11 @@ func (tr *Transfers) handOverWhileDiskFull(ctx context.Context) error {
 			continue
 		}
 		attempt, cancel := context.WithTimeout(ctx, roomHandOver)
-		given := tr.TransferToAny(attempt, st.Membership, why)
-		if !given && why == serverFull && tr.anyReady(attempt, st) {
+		given := tr.transferToAny(attempt, succession.FullDisk, st.Membership, why)
+		if !given && why == serverFull {
 			// A hand-over writes too: it closes the fence. Clients get nothing but errors
 			// here, and another region can serve them.
-			tr.shard.group.Resign(why)
+			tr.resignToReady(attempt, st.Membership, why)
 		}
 		cancel()
 		if !given {
@@ -63,11 +63,14 @@ func (tr *Transfers) handOverWhileDiskFull(ctx context.Context) error {
 
 const serverFull paxosgroup.Reason = "the disk of its PostgreSQL is full"
 
-// anyReady reports whether another region could take over.
-func (tr *Transfers) anyReady(ctx context.Context, st paxosgroup.Status) bool {
-	return slices.ContainsFunc(successors(st.Peers, st.Membership, ""), func(region string) bool {
-		return unready(tr.shard.others.Ask(ctx, region, tr.shard.set.clusterID)) == ""
-	})
+// resignToReady resigns to the first successor that answers that it could take over, if there is one.
+func (tr *Transfers) resignToReady(ctx context.Context, among paxosgroup.Membership, why paxosgroup.Reason) {
+	for _, region := range tr.decide(succession.FullDisk, among).Successors {
+		if unready(tr.shard.others.Ask(ctx, region.Name, tr.shard.set.clusterID)) == "" {
+			tr.shard.group.ResignTo(region.ID, why)
+			return
+		}
+	}
 }
 
 // fullDisk says which disk keeps this region from leading well; "" if none does.

@@ -5,10 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"quorate/paxosgroup"
+	"quorate/sidecar/cluster/succession"
 )
 
 const (
@@ -51,22 +51,25 @@ func (tr *Transfers) handOverWhileDrained(ctx context.Context) error {
 	}
 }
 
-// handOverGently makes a planned transfer to the first region in service that takes it.
+// handOverGently makes a planned transfer to the first successor that takes it.
 func (tr *Transfers) handOverGently(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, drainAttempt)
 	defer cancel()
-	st, record := tr.shard.group.Status(), tr.shard.cfg.Record()
+	d := tr.decide(succession.Drain, tr.shard.group.Status().Membership)
 	var errs []error
-	for _, region := range slices.DeleteFunc(tr.shard.set.olderFirst(successors(st.Peers, st.Membership, tr.shard.Preferred())), record.Drained) {
+	for _, region := range d.Successors {
 		if tr.shard.group.Status().Role != paxosgroup.Leader || !tr.shard.cfg.Record().Drained(tr.shard.cfg.Region) {
 			return nil
 		}
-		_, err := tr.Transfer(ctx, region, drainedReason, false)
+		_, err := tr.Transfer(ctx, region.Name, drainedReason, false)
 		if errs = append(errs, err); err == nil || ctx.Err() != nil {
 			return err
 		}
 	}
-	return cmp.Or(errors.Join(errs...), errors.New("no other voter with a database is in service"))
+	if len(d.PassedOver) > 0 {
+		errs = append(errs, errors.New(d.Objections()))
+	}
+	return cmp.Or(errors.Join(errs...), errors.New("no other voter has a database"))
 }
 
 // StillLed lists, in words, the shards whose writes would pause if this region were switched off now.

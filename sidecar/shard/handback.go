@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"quorate/sidecar/cluster/succession"
 	"quorate/sidecar/status/admin"
-	"quorate/sidecar/status/health"
 	"quorate/tick"
 )
 
@@ -20,7 +20,9 @@ const (
 // leadsBetterThan reports whether this region keeps the leadership although the preferred one could take it. The
 // stall for which that gave way may return with the load, and a server at risk may fail.
 func (tr *Transfers) leadsBetterThan(preferred admin.RegionStatus) bool {
-	return preferred.Liveness.GaveWay() || preferred.Problems.Has(health.ServerAtRisk) && !tr.shard.set.risk.is()
+	set := tr.shard.set
+	handicaps := set.handicapsByName(preferred.Name) | reportedHandicaps(preferred, preferred.Applied)
+	return !succession.Decide(succession.HandBack, set.OwnHandicaps(), []succession.Region{{Name: preferred.Name, Handicaps: handicaps}}).GivesWay
 }
 
 // handBack hands leadership to the preferred region when the consensus group says that

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/paxosgroup"
+	"quorate/sidecar/cluster/succession"
 	"quorate/sidecar/host/credentials"
 	"quorate/sidecar/shard/monitor"
 )
@@ -165,9 +166,9 @@ func (w *LeaderWatch) Published() { w.set.mu.Update(func() { w.set.published = w
 // Close ends the watch.
 func (w *LeaderWatch) Close() { w.set.mu.Unwatch(w.watcher) }
 
-// GiveWay gives up leadership if another region has a database that could lead.
+// GiveWay gives up leadership because the server is lost, unless no other voter has a database.
 func (set *Set) GiveWay(why error) {
-	if set.main.Alone() {
+	if !set.main.transfers.decide(succession.LostServer, set.main.group.Status().Membership).GivesWay {
 		return
 	}
 	for _, s := range set.All() {

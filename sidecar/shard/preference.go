@@ -16,15 +16,11 @@ func (s *Shard) Preferred() string {
 	return s.placed.Leader
 }
 
-// preference returns who should lead the shard's group now. A drained region should not, nor one with a newer
-// major version of PostgreSQL than another voter, nor one whose database differs or whose server is at risk.
+// preference returns who should win an election in the shard's group now.
 func (tr *Transfers) preference() paxosgroup.Preference {
-	now := tr.shard.cfg.Current()
-	last := func(region string) bool {
-		return now.Record().Drained(region) || tr.shard.set.Profiles().Newer(region) || tr.shard.set.risk.differs(region)
-	}
-	p := paxosgroup.Preference{Region: tr.shard.Preferred(), HandBack: now.LeaderHandBack || !tr.shard.IsMain(), Last: last(tr.shard.cfg.Region) || tr.shard.set.risk.is()}
-	if last(p.Region) {
+	s := tr.shard
+	p := paxosgroup.Preference{Region: s.Preferred(), HandBack: s.cfg.Current().LeaderHandBack || !s.IsMain(), Last: s.set.OwnHandicaps().CampaignsLast()}
+	if s.set.handicapsByName(p.Region).LosesPreference() {
 		p.Region = ""
 	}
 	return p

@@ -1,9 +1,6 @@
 package shard
 
-import (
-	"cmp"
-	"slices"
-)
+import "cmp"
 
 // Profiles is what elections need to know of the regions' servers. See package profile.
 type Profiles interface {
@@ -24,17 +21,3 @@ func (alikeProfiles) Changed() <-chan struct{} { return nil }
 
 // Profiles returns what is known of the regions' servers.
 func (set *Set) Profiles() Profiles { return cmp.Or[Profiles](set.profiles, alikeProfiles{}) }
-
-// olderFirst moves the regions with a newer major version to the end. Such a leader accepts statements
-// that stop the replay of all older regions.
-func (set *Set) olderFirst(regions []string) []string {
-	var newer []string
-	older := slices.DeleteFunc(regions, func(region string) bool {
-		is := set.Profiles().Newer(region)
-		if is {
-			newer = append(newer, region)
-		}
-		return is
-	})
-	return append(older, newer...)
-}

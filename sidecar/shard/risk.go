@@ -3,8 +3,6 @@ package shard
 import (
 	"slices"
 	"sync"
-
-	"quorate/sidecar/status/health"
 )
 
 // risk has the faults with which a region goes on working, but should not lead. The zero value has none.
@@ -65,23 +63,4 @@ func (r *risk) changed() <-chan struct{} {
 		r.next = make(chan struct{})
 	}
 	return r.next
-}
-
-// atRiskLast moves the regions to the end that last said that their servers are at risk, and behind them those that differ.
-func (tr *Transfers) atRiskLast(regions []string) []string {
-	if tr.shard.others == nil {
-		return regions
-	}
-	var sound, atRisk, differing []string
-	for _, region := range regions {
-		switch {
-		case tr.shard.set.risk.differs(region):
-			differing = append(differing, region)
-		case tr.shard.others.Heard(region).Problems.Has(health.ServerAtRisk):
-			atRisk = append(atRisk, region)
-		default:
-			sound = append(sound, region)
-		}
-	}
-	return slices.Concat(sound, atRisk, differing)
 }

@@ -15,6 +15,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/sequence"
 	"quorate/sidecar/cluster/role"
+	"quorate/sidecar/cluster/succession"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/diagnosis"
 	"quorate/sidecar/status/health"
@@ -22,7 +23,7 @@ import (
 
 // Time limits of the steps. A region that exceeds one gives leadership to another.
 const (
-	promoteWithin = 10 * time.Second
+	promoteWithin = succession.StepWithin
 	DrainWithin   = 5 * time.Second
 	closeWait     = 100 * time.Millisecond
 	handOverWait  = time.Second // time for transactions in flight to end by themselves in a planned transfer
@@ -409,24 +410,25 @@ func (se *Session) capturedTo(ctx context.Context, end entry.LSN) error {
 }
 
 // whileLeading runs a step that requires leadership in the given ballot, and reports
-// whether it finished. If it does not get on, or another region could take writes earlier,
-// leadership goes there.
+// whether it finished. If it fails at a limit, or another region could take writes earlier,
+// this region gives up its leadership.
 func (se *Session) whileLeading(ctx context.Context, ballot paxosgroup.Ballot, step func(context.Context) error) (done bool, err error) {
 	if se.set.Profiles().StaleIndexes() { // a leader keeps its ballot through a quick restart of its server
-		se.stepDown(ctx, ballot, &givesUp{why: admin.UnfitIndexes})
+		se.stepDown(ctx, ballot, &succession.Withdrawal{Cause: succession.Failure, Why: admin.UnfitIndexes})
 		return false, nil
 	}
-	stepCtx, cancel := context.WithCancel(ctx)
+	counted, steps := health.CountWaits(ctx)
+	stepCtx, cancel := context.WithCancel(counted)
 	defer cancel()
 	still := func() bool {
 		st := se.group.Status()
 		return st.Role == paxosgroup.Leader && st.Ballot == ballot
 	}
 	var watch sync.WaitGroup
-	var up *givesUp
+	var up *succession.Withdrawal
 	if !se.shard.Alone() {
 		watch.Go(func() {
-			if up = se.untilGivenUp(stepCtx); up != nil {
+			if up = se.untilGivenUp(stepCtx, steps); up != nil {
 				cancel()
 			}
 		})
@@ -450,18 +452,22 @@ func (se *Session) whileLeading(ctx context.Context, ballot paxosgroup.Ballot, s
 	watch.Wait()
 	switch {
 	case err == nil:
+		se.shard.transfers.withdrawals = 0
 		return true, nil
 	case ctx.Err() != nil:
 		return false, ctx.Err()
 	case !still():
 		return false, nil
 	case up == nil && errors.Is(err, context.DeadlineExceeded):
-		up = &givesUp{why: notOpened}
+		up = &succession.Withdrawal{Cause: succession.Failure, Why: "its database did not open for writes: one step reached its limit"}
 	}
 	if up == nil {
 		return false, err
 	}
-	se.log.Warn("database is not open for writes: giving up leadership", "reason", string(up.why), "err", err)
+	se.log.Warn("database is not open for writes: giving up leadership", "reason", string(up.Why), "err", err)
+	if up.Cause == succession.SlowPromotion {
+		se.shard.transfers.withdrawals++
+	}
 	se.stepDown(ctx, ballot, up)
 	return false, nil
 }

@@ -98,6 +98,7 @@ func (s *Shard) Stops() *Stops { return &s.stops }
 func (s *Shard) Join(group *runner.Group) {
 	s.group = group
 	s.commits.recent.Begin(group.Status().Chosen)
+	group.SetRanking(s.transfers.rank)
 	group.SetElectable(false)
 	group.SetUnsettled(true)
 }

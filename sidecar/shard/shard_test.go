@@ -1,7 +1,6 @@
 package shard
 
 import (
-	"fmt"
 	"testing"
 	"time"
 
@@ -53,35 +52,5 @@ func TestLagOfADatabaseThatIsDown(t *testing.T) {
 		if got := times.lag(0, paxosgroup.Slot(now/time.Second)+1, begun.Add(now)); got != now {
 			t.Fatalf("after %v the lag is %v", now, got)
 		}
-	}
-}
-
-func TestSuccessors(t *testing.T) {
-	among := paxosgroup.Membership{Members: []paxosgroup.Member{
-		{ID: 1, Region: "r1", Kind: paxosgroup.Voter}, {ID: 2, Region: "r2", Kind: paxosgroup.Voter}, {ID: 3, Region: "r3", Kind: paxosgroup.Voter},
-		{ID: 4, Region: "r4", Kind: paxosgroup.Witness}, {ID: 5, Region: "r5", Kind: paxosgroup.Learner},
-	}}
-	for _, tc := range []struct {
-		name      string
-		applied   [6]paxosgroup.Slot // by replica; 0: not heard of
-		preferred string
-		want      string
-	}{
-		{"who has applied most", [6]paxosgroup.Slot{1: 5000, 2: 5002, 3: 5001}, "", "[r2 r3 r1]"},
-		{"the preferred one if it is near", [6]paxosgroup.Slot{1: 5000, 2: 5002, 3: 5001}, "r1", "[r1 r2 r3]"},
-		{"not if it is far behind", [6]paxosgroup.Slot{1: 4001, 2: 5002, 3: 5001}, "r1", "[r2 r3 r1]"},
-		{"only who could lead", [6]paxosgroup.Slot{2: 10, 4: 5000, 5: 5000}, "r4", "[r2]"},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			var peers []paxosgroup.PeerStatus
-			for id, applied := range tc.applied {
-				if applied != 0 {
-					peers = append(peers, paxosgroup.PeerStatus{ID: paxosgroup.ReplicaID(id), Applied: applied})
-				}
-			}
-			if got := fmt.Sprint(successors(peers, among, tc.preferred)); got != tc.want {
-				t.Errorf("%s, want %s", got, tc.want)
-			}
-		})
 	}
 }

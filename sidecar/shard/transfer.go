@@ -17,6 +17,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/cluster/succession"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/fanout"
 )
@@ -46,6 +47,7 @@ const comingWithin = 2 * time.Second
 type Transfers struct {
 	shard        *Shard
 	drainFailure atomic.Pointer[error] // of the last attempt to hand over because the region is drained
+	withdrawals  int                   // slow promotions that were given up since one was completed; only RunRoles uses it
 }
 
 // Leader is Shard.Leader, for those who decide whether to step aside.
@@ -255,8 +257,8 @@ func (tr *Transfers) askHandOver(ctx context.Context, target paxosgroup.ReplicaI
 // leaveWithin is how long a sidecar that shuts down has to hand leadership over, and to make its server show that.
 const leaveWithin = 3 * time.Second
 
-// Leave gives up leadership before the sidecar ends: to the region that has applied
-// most or, if that does not take it, to the one that is elected. From then on this
+// Leave gives up leadership before the sidecar ends: to the first successor
+// that takes it or, if none does, to the region that is elected. From then on this
 // region's clients are refused instead of left waiting. Drivers that look for a
 // read-write session go elsewhere, and the hint of a refused write names the new leader,
 // while the sidecar is down.
@@ -277,7 +279,7 @@ func (tr *Transfers) leave(ctx context.Context) {
 	defer cancel()
 	// A successor that does not campaign leaves the others waiting, and this region may be elected
 	// again. Then they would wait for its lease, too.
-	if !tr.TransferToAny(ctx, st.Membership, ShuttingDown) || tr.shard.group.Status().Role == paxosgroup.Leader {
+	if !tr.transferToAny(ctx, succession.Stop, st.Membership, ShuttingDown) || tr.shard.group.Status().Role == paxosgroup.Leader {
 		tr.shard.group.Resign(ShuttingDown)
 		return
 	}
@@ -288,18 +290,18 @@ func (tr *Transfers) leave(ctx context.Context) {
 	}
 }
 
-// TransferToAny hands leadership to the first successor that takes it, and reports
+// transferToAny hands leadership to the first successor that takes it, and reports
 // whether one did.
-func (tr *Transfers) TransferToAny(ctx context.Context, among paxosgroup.Membership, why paxosgroup.Reason) bool {
-	for _, region := range tr.heardSuccessors(among) {
+func (tr *Transfers) transferToAny(ctx context.Context, cause succession.Cause, among paxosgroup.Membership, why paxosgroup.Reason) bool {
+	for _, region := range tr.decide(cause, among).Successors {
 		if ctx.Err() != nil {
 			return false
 		}
-		_, err := tr.handLeadership(ctx, region, why, 0, &openTransactions{shard: tr.shard, force: true})
+		_, err := tr.handLeadership(ctx, region.Name, why, 0, &openTransactions{shard: tr.shard, force: true})
 		if err == nil {
 			return true
 		}
-		tr.shard.log.Warn("region did not take over leadership, trying the next", "peer_region", region, "err", err)
+		tr.shard.log.Warn("region did not take over leadership, trying the next", "peer_region", region.Name, "err", err)
 	}
 	return false
 }
@@ -307,7 +309,7 @@ func (tr *Transfers) TransferToAny(ctx context.Context, among paxosgroup.Members
 // asideWithin is how long StepAside waits for a successor to catch up, and for open transactions.
 const asideWithin = 15 * time.Second
 
-// StepAside is TransferToAny for a region that is in no hurry. It first tries a planned transfer, for
+// StepAside is transferToAny for a region that is in no hurry. It first tries a planned transfer, for
 // which writes do not wait and no transaction ends.
 func (tr *Transfers) StepAside(ctx context.Context, among paxosgroup.Membership, why paxosgroup.Reason) bool {
 	within := asideWithin
@@ -316,56 +318,17 @@ func (tr *Transfers) StepAside(ctx context.Context, among paxosgroup.Membership,
 	}
 	gently, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	for _, region := range tr.heardSuccessors(among) {
+	for _, region := range tr.decide(succession.Departure, among).Successors {
 		if !tr.shard.Snapshot().Writable || gently.Err() != nil {
 			break
 		}
-		_, err := tr.Transfer(gently, region, string(why), false)
+		_, err := tr.Transfer(gently, region.Name, string(why), false)
 		if err == nil || tr.shard.group.Status().Role != paxosgroup.Leader {
 			return true
 		}
-		tr.shard.log.Warn("no planned transfer to this region", "peer_region", region, "err", err)
+		tr.shard.log.Warn("no planned transfer to this region", "peer_region", region.Name, "err", err)
 	}
-	return tr.TransferToAny(ctx, among, why)
-}
-
-// heardSuccessors lists the successors that answer, those in service first.
-func (tr *Transfers) heardSuccessors(among paxosgroup.Membership) []string {
-	heard := answering(tr.shard.group.Status().Peers, tr.shard.set.now(), tr.shard.group.LeaseDuration())
-	return tr.shard.cfg.Record().DrainedLast(tr.shard.set.olderFirst(tr.atRiskLast(successors(heard, among, tr.shard.Preferred()))))
-}
-
-// answering returns the peers that were heard within a second of the last one. The status of a group
-// at rest is renewed only with its lease, so it may be that old.
-func answering(peers []paxosgroup.PeerStatus, now paxosgroup.Instant, lease time.Duration) []paxosgroup.PeerStatus {
-	last := now.Add(-lease)
-	for _, p := range peers {
-		last = max(last, p.LastHeard)
-	}
-	return slices.DeleteFunc(slices.Clone(peers), func(p paxosgroup.PeerStatus) bool { return last.Sub(p.LastHeard) > time.Second })
-}
-
-// appliedNear is the lag, in slots, that does not matter when choosing a successor: the
-// region applies that much before it could open its database.
-const appliedNear = 1000
-
-// successors lists the regions of voters with a database, the one that has applied most
-// first. The preferred region comes before it if it is nearly as far, so that
-// leadership moves at most twice while the regions are restarted one after the other.
-func successors(peers []paxosgroup.PeerStatus, among paxosgroup.Membership, preferred string) (regions []string) {
-	peers = slices.Clone(peers)
-	slices.SortStableFunc(peers, func(a, b paxosgroup.PeerStatus) int { return cmp.Compare(b.Applied, a.Applied) })
-	for _, p := range peers {
-		m, ok := among.Member(p.ID)
-		switch {
-		case !ok || m.Kind != paxosgroup.Voter:
-		case m.Region == preferred && p.Applied+appliedNear >= peers[0].Applied:
-			regions = slices.Insert(regions, 0, m.Region)
-		default:
-			regions = append(regions, m.Region)
-		}
-	}
-	return regions
+	return tr.transferToAny(ctx, succession.Departure, among, why)
 }
 
 // Leadership may have moved a moment before a transfer is asked for, or be moving, and this
@@ -437,7 +400,7 @@ func (set *Set) Relieve(ctx context.Context) error {
 	var g errgroup.Group
 	for _, t := range led {
 		g.Go(func() error {
-			if !t.Log.transfers.TransferToAny(ctx, t.Log.group.Status().Membership, "its database is about to be replaced by a copy of another region's") {
+			if !t.Log.transfers.transferToAny(ctx, succession.Departure, t.Log.group.Status().Membership, "its database is about to be replaced by a copy of another region's") {
 				return fmt.Errorf("no other region takes over shard %s", t.Log.name)
 			}
 			return nil

@@ -81,7 +81,7 @@ var rules = []rule{
 		"routing sees this region's server through an interface, and knows nothing of what a session does",
 	},
 	{
-		[]string{"sidecar/gateway/flow", "sidecar/gateway/tracker", "sidecar/cluster/ledger", "sidecar/status/liveness", "sidecar/cluster/placement", "sidecar/cluster/role"},
+		[]string{"sidecar/gateway/flow", "sidecar/gateway/tracker", "sidecar/cluster/ledger", "sidecar/status/liveness", "sidecar/cluster/placement", "sidecar/cluster/role", "sidecar/cluster/succession"},
 		[]string{"io", "log", "net", "os", "syscall", "golang.org/x/sys", "github.com/jackc/pgx", "google.golang.org/grpc"},
 		"these packages only decide, and do no I/O",
 	},

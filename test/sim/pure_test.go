@@ -14,9 +14,9 @@ import (
 // The decisions of a sidecar stay fit for the simulator: they do no I/O, read no clock, take no lock
 // and start no goroutine.
 func TestDecisionsArePure(t *testing.T) {
-	allowed := []string{"errors", "fmt", "maps", "math", "slices", "time", "quorate/paxosgroup", "quorate/replication/entry", "quorate/replication/sequence", "quorate/sidecar/cluster/ledger"}
+	allowed := []string{"cmp", "errors", "fmt", "maps", "math", "math/bits", "slices", "strings", "time", "quorate/paxosgroup", "quorate/replication/entry", "quorate/replication/sequence", "quorate/sidecar/cluster/ledger"}
 	impure := regexp.MustCompile(`time\.(Now|Since|Until|Sleep|After|New)|\tgo |maps\.(All|Keys|Values)|fmt\.(Print|Fprint)|sequence\.(Apply|Advance|NewSampler)`)
-	for _, name := range []string{"cluster/ledger", "status/liveness", "cluster/role", "cluster/placement"} {
+	for _, name := range []string{"cluster/ledger", "status/liveness", "cluster/role", "cluster/placement", "cluster/succession"} {
 		paths, _ := filepath.Glob(filepath.Join("../../sidecar", name, "*.go"))
 		if len(paths) == 0 {
 			t.Errorf("package %s has no files", name)

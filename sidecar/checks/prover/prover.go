@@ -1,7 +1,6 @@
 package prover
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"quorate/paxosgroup"
+	"quorate/sidecar/cluster/succession"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/shard"
@@ -25,7 +25,7 @@ import (
 type Shards interface {
 	Main() *shard.Shard
 	AllUnlocked() []*shard.Shard
-	Profiles() shard.Profiles
+	OwnHandicaps() succession.Handicaps
 	AddToStatus(annotate func(shard string, r *admin.RegionStatus))
 }
 
@@ -187,35 +187,23 @@ func (p *Prover) decide(ctx context.Context, leads bool) (why paxosgroup.Reason,
 	if !p.state().Stalled() {
 		return "", 0
 	}
-	others := p.candidates(ctx)
+	// The regions are asked, because their usual answers come with the SQL views, which a stalled server holds up.
+	others, own := p.cfg.Shards.Main().Transfers().AskVoters(ctx), p.cfg.Shards.OwnHandicaps()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	others = slices.DeleteFunc(others, func(r admin.RegionStatus) bool { return p.slower(r.Name) })
-	states := make([]liveness.State, len(others))
-	for i, r := range others {
-		states[i] = r.Liveness
+	others = slices.DeleteFunc(others, func(r succession.Region) bool { return p.slower(r.Name) })
+	successors := succession.Decide(succession.Stall, own, others).Successors
+	states := make([]liveness.State, len(successors))
+	for i, r := range successors {
+		if states[i] = liveness.Steady; r.Handicaps&succession.Resting != 0 {
+			states[i] = liveness.Resting
+		}
 	}
 	chosen, givesWay := p.monitor.Decide(leads, states)
 	if !givesWay {
 		return "", 0
 	}
-	return paxosgroup.Reason(p.symptom(p.overdue()[0])), others[chosen].ReplicaID
-}
-
-// candidates returns the other regions that could lead, those first that have applied most. Drained ones, and those with a newer
-// major version, come last. It asks them, because their usual answers come with the SQL views, which a stalled server holds up.
-func (p *Prover) candidates(ctx context.Context) []admin.RegionStatus {
-	main, own := p.cfg.Shards.Main(), admin.RegionStatus{Name: p.cfg.Region.Region}
-	all := main.Peers().Status(ctx, own, p.cfg.ClusterID, main.Group().Status().Membership, true).Regions
-	others := slices.DeleteFunc(all, func(r admin.RegionStatus) bool { return !r.CouldLead() })
-	rank := func(r admin.RegionStatus) paxosgroup.Slot {
-		if p.cfg.Region.Record().Drained(r.Name) || p.cfg.Shards.Profiles().Newer(r.Name) {
-			return 0
-		}
-		return r.Applied + 1
-	}
-	slices.SortStableFunc(others, func(a, b admin.RegionStatus) int { return cmp.Compare(rank(b), rank(a)) })
-	return others
+	return paxosgroup.Reason(p.symptom(p.overdue()[0])), successors[chosen].ID
 }
 
 // giveWay keeps the region from leading any shard, or with an empty reason lets it be elected again.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 )
 
@@ -86,7 +87,18 @@ func WaitQuietlyFor(ctx context.Context, what string, limit time.Duration) {
 	beginWait(ctx, what, limit, false)
 }
 
+type waitsKey struct{}
+
+// CountWaits returns a context that counts the waits which begin under it, and so shows that a procedure makes progress.
+func CountWaits(ctx context.Context) (context.Context, *atomic.Int64) {
+	begun := new(atomic.Int64)
+	return context.WithValue(ctx, waitsKey{}, begun), begun
+}
+
 func beginWait(ctx context.Context, what string, limit time.Duration, shown bool) {
+	if begun, ok := ctx.Value(waitsKey{}).(*atomic.Int64); ok {
+		begun.Add(1)
+	}
 	w, _ := ctx.Value(watchKey{}).(*watch)
 	if w == nil {
 		return

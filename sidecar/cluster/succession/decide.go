@@ -1,0 +1,118 @@
+package succession
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"quorate/paxosgroup"
+)
+
+// Cause is why a leader would give way.
+type Cause uint8
+
+// The causes.
+const (
+	Failure       Cause = iota // it cannot go on: its log's disk has failed or is full, its database is defective, or its lease is in doubt
+	LostServer                 // its PostgreSQL is gone
+	Stop                       // its sidecar is shutting down
+	Departure                  // it is about to lose its vote or its database
+	FullDisk                   // its server's disk is full, or that of its log nearly so
+	Stall                      // a proof is overdue; package liveness decides when it gives way
+	Drain                      // an operator has taken it out of service
+	HandBack                   // the preferred region has caught up
+	Backlog                    // it was elected, and still applies the log
+	SlowPromotion              // it was elected, and a step of its promotion does not end
+	causes                     // their number
+)
+
+// policy is how one cause chooses a successor.
+type policy struct {
+	barred Handicaps // a region with one of these is no successor
+	worse  Handicaps // nor is one with one of these, unless the leader has that too
+	// planned says that the leader takes writes until the successor is ready, and asks each region before it hands over.
+	// So a small lag costs nothing, and an earlier answer that a region cannot lead does not count.
+	planned bool
+}
+
+// policies has no bar against Unable where the leader acts on earlier answers, because they may be out of date.
+var policies = [causes]policy{
+	Failure:       {barred: Silent},
+	LostServer:    {barred: Silent},
+	Stop:          {barred: Silent, planned: true},
+	Departure:     {barred: Silent, planned: true},
+	FullDisk:      {barred: Silent, planned: true},
+	Stall:         {barred: Silent | Unable | Slow},
+	Drain:         {barred: Silent | Drained, worse: Differs, planned: true},
+	HandBack:      {barred: Silent | Differs | Drained | Newer | Resting, worse: AtRisk, planned: true},
+	Backlog:       {barred: Silent | Unable | Behind, worse: Differs | Newer},
+	SlowPromotion: {barred: Silent | Unable | Behind | Slow, worse: Differs | Newer},
+}
+
+// Decision says whether a leader gives way, and to whom.
+type Decision struct {
+	GivesWay   bool
+	Successors []Region // the best first; there may be none although the leader gives way
+	PassedOver []Region // the other regions, each with only the handicaps that rule it out
+}
+
+// Objections says in words why regions were passed over.
+func (d Decision) Objections() string {
+	var all []string
+	for _, r := range d.PassedOver {
+		all = append(all, r.Name+" "+r.Handicaps.String())
+	}
+	return strings.Join(all, ", ")
+}
+
+// Decide returns the decision of a leader with the handicaps own. others are all other voters with a database. Those that
+// are equally good keep their order.
+func Decide(cause Cause, own Handicaps, others []Region) Decision {
+	var d Decision
+	p := policies[cause]
+	if cause == Stall {
+		p.barred |= differingOnlyAsLastResort(others)
+	}
+	for _, r := range others {
+		if p.planned {
+			r.Handicaps &^= Unable
+		}
+		if bars := r.Handicaps & (p.barred | p.worse&^own); bars != 0 {
+			r.Handicaps = bars
+			d.PassedOver = append(d.PassedOver, r)
+		} else {
+			d.Successors = append(d.Successors, r)
+		}
+	}
+	rank(d.Successors, p.planned || cause == Backlog || cause == SlowPromotion)
+	// The only database keeps its term while its server is away: an election could only choose it again.
+	d.GivesWay = len(d.Successors) > 0 || cause == Failure || cause == Stop || cause == LostServer && len(others) > 0
+	return d
+}
+
+// appliedNear is the lag, in slots, that does not keep the preferred region from going first.
+const appliedNear = 1000
+
+// rank sorts regions by their handicaps, and then by how much they have applied. With prefers, the preferred region comes
+// before its equals if it is nearly as far. Then leadership moves at most twice while the regions restart one after the other.
+func rank(regions []Region, prefers bool) {
+	var foremost paxosgroup.Slot
+	for _, r := range regions {
+		foremost = max(foremost, r.Applied)
+	}
+	progress := func(r Region) paxosgroup.Slot {
+		if prefers && r.Preferred && r.Applied+appliedNear >= foremost {
+			return foremost + 1
+		}
+		return r.Applied
+	}
+	slices.SortStableFunc(regions, func(a, b Region) int {
+		return cmp.Or(cmp.Compare(a.Handicaps, b.Handicaps), cmp.Compare(progress(b), progress(a)))
+	})
+}
+
+// differingOnlyAsLastResort returns Differs if a region that does not differ could lead, however slowly. A stalled leader
+// takes a steady successor before a resting one, and waits for one that is slow, but neither is worth wrong values.
+func differingOnlyAsLastResort(others []Region) Handicaps {
+	return Differs.If(slices.ContainsFunc(others, func(r Region) bool { return r.Handicaps&(Silent|Differs|Unable) == 0 }))
+}

@@ -1,0 +1,141 @@
+package succession
+
+import (
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"quorate/paxosgroup"
+)
+
+var handicaps = []Handicaps{Resting, Slow, AtRisk, Behind, Newer, Drained, Unable, Differs, Silent}
+
+func names(regions []Region) string {
+	var all []string
+	for _, r := range regions {
+		all = append(all, r.Name)
+	}
+	return strings.Join(all, " ")
+}
+
+// Each cell says what becomes of a region with one handicap, although it is preferred and has applied most:
+//
+//	first  the handicap does not count
+//	last   it follows a sound region, and the leader gives way to it if there is none
+//	only   it is a successor only if there is no sound region
+//	stay   it is no successor, and without another the leader stays
+//	none   it is no successor, and the leader gives way all the same
+func TestEveryCauseAgainstEveryHandicap(t *testing.T) {
+	table := [causes]string{
+		//              Resting Slow AtRisk Behind Newer Drained Unable Differs Silent
+		Failure:       "last    last last   last   last  last    last   last    none",
+		LostServer:    "last    last last   last   last  last    last   last    none",
+		Stop:          "last    last last   last   last  last    first  last    none",
+		Departure:     "last    last last   last   last  last    first  last    stay",
+		FullDisk:      "last    last last   last   last  last    first  last    stay",
+		Stall:         "last    stay last   last   last  last    stay   only    stay",
+		Drain:         "last    last last   last   last  stay    first  stay    stay",
+		HandBack:      "stay    last stay   last   stay  stay    first  stay    stay",
+		Backlog:       "last    last last   stay   stay  last    stay   stay    stay",
+		SlowPromotion: "last    stay last   stay   stay  last    stay   stay    stay",
+	}
+	type outcome struct {
+		besideSound, alone string
+		givesWayAlone      bool
+	}
+	outcomes := map[string]outcome{
+		"first": {"r2 r3", "r2", true}, "last": {"r3 r2", "r2", true}, "only": {"r3", "r2", true}, "stay": {"r3", "", false}, "none": {"r3", "", true},
+	}
+	for cause, row := range table {
+		cells := strings.Fields(row)
+		if len(cells) != len(predicates) || len(cells) != len(handicaps) {
+			t.Fatalf("cause %d has %d cells for %d handicaps", cause, len(cells), len(predicates))
+		}
+		for i, h := range handicaps {
+			regions := []Region{{Name: "r2", Applied: 11, Preferred: true, Handicaps: h}, {Name: "r3", Applied: 10}}
+			both, alone := Decide(Cause(cause), 0, regions), Decide(Cause(cause), 0, regions[:1])
+			if got := (outcome{names(both.Successors), names(alone.Successors), alone.GivesWay}); got != outcomes[cells[i]] || !both.GivesWay {
+				t.Errorf("cause %d, and r2 %s: got %+v, want %q", cause, h, got, cells[i])
+			}
+		}
+	}
+}
+
+func TestOrder(t *testing.T) {
+	for _, tc := range []struct {
+		name   string
+		cause  Cause
+		own    Handicaps
+		others []Region
+		want   string
+	}{
+		{"who has applied most", Stop, 0, []Region{{Name: "a", Applied: 5000}, {Name: "b", Applied: 5002}, {Name: "c", Applied: 5001}}, "b c a"},
+		{"the preferred one if it is near", Stop, 0, []Region{{Name: "a", Applied: 5002}, {Name: "b", Applied: 5000, Preferred: true}}, "b a"},
+		{"not if it is far behind", Stop, 0, []Region{{Name: "a", Applied: 5002}, {Name: "b", Applied: 4001, Preferred: true}}, "a b"},
+		{"nor if writes wait for each slot", LostServer, 0, []Region{{Name: "a", Applied: 5002}, {Name: "b", Applied: 5001, Preferred: true}}, "a b"},
+		{"equals keep their order", Failure, 0, []Region{{Name: "b"}, {Name: "a"}}, "b a"},
+		{"a difference outweighs all else", Failure, 0, []Region{{Name: "a", Handicaps: Differs}, {Name: "b", Handicaps: Differs - 1}}, "b a"},
+		{"a stalled leader waits for a resting region", Stall, 0, []Region{{Name: "a", Handicaps: Differs}, {Name: "b", Handicaps: Resting}}, "b"},
+		{"and for a slow one", Stall, 0, []Region{{Name: "a", Handicaps: Differs}, {Name: "b", Handicaps: Slow}}, ""},
+		{"a leader that differs loses nothing", Drain, Differs, []Region{{Name: "a", Handicaps: Differs}}, "a"},
+		{"nor does one at risk", HandBack, AtRisk, []Region{{Name: "a", Handicaps: AtRisk}}, "a"},
+		{"drained regions do not take turns", Drain, Drained, []Region{{Name: "a", Handicaps: Drained}}, ""},
+	} {
+		if got := names(Decide(tc.cause, tc.own, tc.others).Successors); got != tc.want {
+			t.Errorf("%s: got %q, want %q", tc.name, got, tc.want)
+		}
+	}
+}
+
+func TestTheOnlyDatabase(t *testing.T) {
+	for cause := range causes {
+		if got, want := Decide(cause, 0, nil).GivesWay, cause == Failure || cause == Stop; got != want {
+			t.Errorf("cause %d: gives way: %v", cause, got)
+		}
+	}
+}
+
+func TestObjections(t *testing.T) {
+	d := Decide(Drain, Drained, []Region{{Name: "r2", Handicaps: Differs | Slow}, {Name: "r3", Handicaps: Drained | Unable}})
+	if got, want := d.Objections(), "r2 differs from the leader, r3 is drained"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+// TestGeneratedClusters draws regions with several handicaps each.
+func TestGeneratedClusters(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 1))
+	draw := func() (h Handicaps) {
+		for _, one := range handicaps {
+			h |= one.If(rng.IntN(6) == 0)
+		}
+		return h
+	}
+	differs := func(r Region) bool { return r.Handicaps&Differs != 0 }
+	for range 20_000 {
+		cause, own, others := Cause(rng.IntN(int(causes))), draw(), make([]Region, rng.IntN(5))
+		for i := range others {
+			others[i] = Region{Name: string(rune('a' + i)), Applied: paxosgroup.Slot(rng.IntN(3000)), Preferred: i == 0, Handicaps: draw()}
+		}
+		d := Decide(cause, own, others)
+		first := slices.IndexFunc(d.Successors, differs)
+		couldGoOn := slices.Contains([]Cause{Drain, HandBack, Backlog, SlowPromotion}, cause)
+		var broken string
+		switch {
+		case len(d.Successors)+len(d.PassedOver) != len(others):
+			broken = "a region is lost or counted twice"
+		case first >= 0 && slices.ContainsFunc(d.Successors[first:], func(r Region) bool { return !differs(r) }):
+			broken = "a region that differs comes before one that does not"
+		case first >= 0 && couldGoOn && own&Differs == 0:
+			broken = "a sound leader gives way to a region that differs"
+		case d.GivesWay && len(d.Successors) == 0 && !slices.Contains([]Cause{Failure, LostServer, Stop}, cause):
+			broken = "a leader that works leaves the cluster without one"
+		case slices.ContainsFunc(others, func(r Region) bool { return r.Handicaps == 0 }) && (!d.GivesWay || d.Successors[0].Handicaps != 0):
+			broken = "a sound region does not come first"
+		}
+		if broken != "" {
+			t.Fatalf("%s: cause %d, own %b, others %+v: %+v", broken, cause, own, others, d)
+		}
+	}
+}
