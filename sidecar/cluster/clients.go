@@ -73,9 +73,14 @@ func (c *Clients) Conn(region string) (*grpc.ClientConn, error) {
 
 // dial returns a new connection to a region at an address.
 func (c *Clients) dial(region, address string) (*grpc.ClientConn, error) {
+	return c.dialWith(c.open, region, address)
+}
+
+// dialWith is dial for a caller that opens the TCP connection itself.
+func (c *Clients) dialWith(open func(ctx context.Context, address string) (net.Conn, error), region, address string) (*grpc.ClientConn, error) {
 	conn, err := grpc.NewClient("passthrough:///"+address,
 		grpc.WithTransportCredentials(c.access.client(region)),
-		grpc.WithContextDialer(c.open),
+		grpc.WithContextDialer(open),
 		grpc.WithNoProxy(), // HTTPS_PROXY is meant for the internet; regions have their own network
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: silenceMax}),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: reconnectBackoff, MinConnectTimeout: 2 * time.Second}),

@@ -47,23 +47,26 @@ func TestLargeFileOnNarrowLinks(t *testing.T) {
 	}
 }
 
-// What the kernel and gRPC hold of the file takes longer to cross a link than a lease lasts.
-func TestFileOnVeryNarrowLinks(t *testing.T) {
+// floorMbit is the narrowest link on which a large transaction is promised to cause no election with the default lease.
+const floorMbit = 2
+
+// Each entry of the file takes longer to cross a link than a lease lasts.
+func TestFileOnTheNarrowestLinks(t *testing.T) {
 	s := start(t, "cubic", cluster.Options{})
-	s.judgeEqualLinks(packets.Link{Mbit: 0.256}, 1, 400)
+	s.judgeEqualLinks(packets.Link{Mbit: floorMbit}, 1, 3000)
 }
 
 // The survivors hold entries that take a link far longer than an election may. These cross it in a promise, and again
 // when the next leader proposes them.
 func TestLeaderDiesDuringAnUpload(t *testing.T) {
-	failOverDuringUpload(t, "cubic", packets.Link{Mbit: 1}, 10)
+	failOverDuringUpload(t, "cubic", packets.Link{Mbit: floorMbit}, 10)
 }
 
-func TestLeaderDiesOnNarrowerLinks(t *testing.T) {
+func TestLeaderDiesDuringOtherUploads(t *testing.T) {
 	onlyWithAll(t)
-	t.Run("bbr", func(t *testing.T) { failOverDuringUpload(t, "bbr", packets.Link{Mbit: 0.5, Loss: 0.005}, 10) })
+	t.Run("bbr", func(t *testing.T) { failOverDuringUpload(t, "bbr", packets.Link{Mbit: floorMbit, Loss: 0.005}, 10) })
 	// One entry of the large file takes longer than a new leader can do without a lease.
-	t.Run("one file", func(t *testing.T) { failOverDuringUpload(t, "lock cubic", packets.Link{Mbit: 0.5}, 1) })
+	t.Run("one file", func(t *testing.T) { failOverDuringUpload(t, "lock cubic", packets.Link{Mbit: floorMbit}, 1) })
 }
 
 func failOverDuringUpload(t *testing.T, congestion string, link packets.Link, rows int) {
@@ -89,33 +92,51 @@ func failOverDuringUpload(t *testing.T, congestion string, link packets.Link, ro
 }
 
 // Each upload keeps its links busy for about 15 s.
-func TestVeryNarrowLinks(t *testing.T) {
+func TestNarrowestLinks(t *testing.T) {
 	onlyWithAll(t)
 	for _, congestion := range []string{"bbr", "lock cubic"} {
 		t.Run(congestion, func(t *testing.T) {
 			s := start(t, congestion, cluster.Options{})
-			for i, link := range []packets.Link{{Mbit: 1}, {Mbit: 0.5, Loss: 0.01}, {Mbit: 0.256, Loss: 0.005}, {Mbit: 0.256, Queue: 500 * time.Millisecond}} {
+			for i, link := range []packets.Link{{Mbit: floorMbit, Loss: 0.01}, {Mbit: floorMbit, Queue: 500 * time.Millisecond}} {
 				t.Logf("%+v", link)
 				rows := []int{1, 10}[i%2]
-				s.judgeEqualLinks(link, rows, int(link.Mbit*110*15)/rows)
+				s.judgeEqualLinks(link, rows, floorMbit*110*15/rows)
 			}
+
+			// r3 fetches what it has missed over the links that carry the upload.
+			link := packets.Link{Mbit: floorMbit}
+			s.SetDark("r3", true)
+			time.Sleep(2 * peer.DeadAfter) // so that no connection keeps the file for it
+			s.upload(s.client("r1"), 1, 2400)
+			s.Shape(link)
+			s.SetDark("r3", false)
+			s.judgeEqualLinks(link, 1, 3000)
 		})
 	}
 }
 
-// r3 fetches what it has missed over the links that carry the upload.
-func TestVeryNarrowLinksBesideAFollowerThatCatchesUp(t *testing.T) {
+// HEALTH names a lease while the cluster has a shorter one. With that lease, an upload causes no election.
+func TestNarrowerLinksWithTheLeaseThatHealthNames(t *testing.T) {
 	onlyWithAll(t)
 	for _, congestion := range []string{"bbr", "lock cubic"} {
 		t.Run(congestion, func(t *testing.T) {
-			s := start(t, congestion, cluster.Options{})
-			link := packets.Link{Mbit: 0.256}
-			s.SetDark("r3", true)
-			time.Sleep(2 * peer.DeadAfter) // so that no connection keeps the file for it
-			s.upload(s.client("r1"), 1, 300)
-			s.Shape(link)
-			s.SetDark("r3", false)
-			s.judgeEqualLinks(link, 1, 400)
+			s := start(t, congestion, cluster.Options{SteadyLeader: true})
+			conn, uploaded := s.client("r1"), make(chan error, 1)
+			s.Shape(packets.Link{Mbit: 0.5})
+			go func() { uploaded <- upload(t.Context(), conn, 1, 1200) }()
+			s.awaitHealth("r1", "unless consensus.lease_duration is 6s")
+			s.Shape(packets.Link{})
+			if err := <-uploaded; err != nil {
+				t.Fatal(err)
+			}
+			for _, narrow := range []struct {
+				mbit  float64
+				lease string
+			}{{1, "3s"}, {0.5, "6s"}, {0.256, "12s"}} {
+				t.Logf("%+v", narrow)
+				s.Command("cluster", "set", "consensus.lease_duration="+narrow.lease)
+				s.judgeEqualLinks(packets.Link{Mbit: narrow.mbit}, 1, int(narrow.mbit*110*15))
+			}
 		})
 	}
 }
@@ -162,6 +183,29 @@ func TestDrawnLinks(t *testing.T) {
 	}
 }
 
+// The leader's links alone are narrow for 7 s, and then all links lose packets for 2 s. Entries wait both times.
+func TestLeaderOutlastsPassingTrouble(t *testing.T) {
+	onlyWithAll(t)
+	s := start(t, "cubic", cluster.Options{SteadyLeader: true})
+	before, conn, sound := s.ballot(), s.client("r1"), packets.Link{Mbit: 30}
+	for _, trouble := range []struct {
+		link    packets.Link
+		regions []string
+		lasts   time.Duration
+	}{{packets.Link{Mbit: floorMbit}, []string{"r1"}, 7 * time.Second}, {packets.Link{Mbit: 30, Loss: 0.3}, nil, 2 * time.Second}} {
+		s.Shape(sound)
+		uploaded, carried := make(chan error, 1), s.Network.Carried("r1", "r2")
+		go func() { uploaded <- upload(t.Context(), conn, 20, 1000) }()
+		eventually.True(t, time.Minute, "the start of the upload", func() bool { return s.Network.Carried("r1", "r2") > carried+500_000 })
+		s.Shape(trouble.link, trouble.regions...)
+		time.Sleep(trouble.lasts)
+		s.Shape(sound)
+		if err, after := <-uploaded, s.ballot(); err != nil || after != before {
+			t.Fatalf("after %+v the ballot went from %s to %s; the upload: %v", trouble, before, after, err)
+		}
+	}
+}
+
 func TestLeaderWithBadLinksGivesWay(t *testing.T) {
 	onlyWithAll(t)
 	for name, link := range map[string]packets.Link{"narrow": {Mbit: 2}, "trickle": {Mbit: 0.1}, "MTU": {MTU: 1400}} {
@@ -169,12 +213,19 @@ func TestLeaderWithBadLinksGivesWay(t *testing.T) {
 			s := start(t, "cubic", cluster.Options{AllowCopies: true})
 			conn, uploaded := s.client("r1"), make(chan error, 1)
 			s.Shape(link, "r1")
-			began := time.Now()
+			began, carried := time.Now(), s.Network.Carried("r1", "r2")
 			go func() { uploaded <- upload(t.Context(), conn, 1, 20_000) }()
+			if link.Mbit >= floorMbit { // the server takes seconds to make and decode the file
+				eventually.True(t, time.Minute, "the file on the link", func() bool { return s.Network.Carried("r1", "r2") > carried+40_000 })
+				began = time.Now()
+			}
 			next := s.Leader("r2", "r3")
 			took := time.Since(began)
 			if t.Logf("%s leads after %v", next, took.Round(100*time.Millisecond)); took > 15*time.Second {
 				t.Error("that is longer than stall_timeout")
+			}
+			if link.Mbit >= floorMbit && took < 10*time.Second { // on the other links the lease may run out
+				t.Error("the leader has given way on too little evidence")
 			}
 			s.Exec(next, "INSERT INTO small DEFAULT VALUES")
 			if link.MTU != 0 {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"quorate/paxosgroup"
+	"quorate/sidecar/checks/links/linkspb"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/host/link"
 )
@@ -51,10 +52,44 @@ func TestTrouble(t *testing.T) {
 		{link.State{RoundTrip: far, Algorithm: "cubic", Loss: 0.005}, "load BBR"},
 		{link.State{RoundTrip: far, Algorithm: link.BBR, Loss: 0.2}, "loses 20.0 %"},
 		{link.State{RoundTrip: far, Algorithm: link.BBR, Full: true, Rate: 250_000}, "is full at 2.0 Mbit/s"},
+		{link.State{RoundTrip: far, Algorithm: link.BBR, Full: true, Rate: 110_000}, "consensus.lease_duration is 3s"},
+		{link.State{RoundTrip: far, Algorithm: "cubic", Full: true, Loss: 0.1, Rate: 28_000}, "consensus.lease_duration is 12s"},
+		{link.State{RoundTrip: far, Algorithm: link.BBR, Full: true}, "consensus.lease_duration is 24s"},
+		{link.State{RoundTrip: far, Algorithm: link.BBR, Rate: 1000}, ""},
 		{link.State{DropsLarge: true}, "drops large packets"},
 	} {
-		if text, _ := trouble(config.Region{Name: "r2"}, tc.state); !strings.Contains(text, tc.want) || tc.want == "" && text != "" {
+		if text, _ := trouble(config.Region{Name: "r2"}, tc.state, 1500*time.Millisecond); !strings.Contains(text, tc.want) || tc.want == "" && text != "" {
 			t.Errorf("%+v: %q, want %q", tc.state, text, tc.want)
+		}
+	}
+}
+
+func TestALongEnoughLeaseIsNotNamed(t *testing.T) {
+	for rate, lease := range map[float64]time.Duration{230_000: 500 * time.Millisecond, 110_000: 3 * time.Second} {
+		state := link.State{RoundTrip: 60 * time.Millisecond, Algorithm: link.BBR, Full: true, Rate: rate}
+		if text, _ := trouble(config.Region{Name: "r2"}, state, lease); strings.Contains(text, "lease") {
+			t.Errorf("with a lease of %v: %s", lease, text)
+		}
+	}
+}
+
+func TestBytesToAQuorum(t *testing.T) {
+	var m paxosgroup.Membership
+	for i, region := range []string{"r1", "r2", "r3", "r4", "r5"} {
+		m.Members = append(m.Members, paxosgroup.Member{ID: paxosgroup.ReplicaID(i + 1), Region: region, Kind: paxosgroup.Voter})
+	}
+	for _, tc := range []struct {
+		name  string
+		reply *linkspb.TryReply
+		want  uint64
+	}{
+		{"no answer", nil, 0},
+		{"the second fastest link counts", &linkspb.TryReply{Delivered: map[string]uint64{"r3": 900, "r4": 10, "r5": 70}}, 70},
+		{"an older sidecar has reached two", &linkspb.TryReply{Reached: []string{"r3", "r4"}}, 1000},
+		{"an older sidecar has reached one", &linkspb.TryReply{Reached: []string{"r3"}}, 0},
+	} {
+		if got := toQuorum(m, "r2", deliveredBy(tc.reply, 1000)); got != tc.want {
+			t.Errorf("%s: %d, want %d", tc.name, got, tc.want)
 		}
 	}
 }

@@ -34,7 +34,7 @@ func (w Watch) Run(ctx context.Context, board *health.Board) error {
 		w.Dialer.Sample(time.Now())
 		var problems []health.Problem
 		w.each(func(r config.Region, s link.State) {
-			if text, fix := trouble(r, s); text != "" {
+			if text, fix := trouble(r, s, w.Region.Current().Consensus.LeaseDuration); text != "" {
 				problems = append(problems, health.Of(text, fix))
 			}
 		})
@@ -55,15 +55,21 @@ const (
 )
 
 // trouble says what is wrong with a link, and gives a command that mends or shows it. The text is empty for a sound link.
-func trouble(to config.Region, s link.State) (text, fix string) {
+func trouble(to config.Region, s link.State, lease time.Duration) (text, fix string) {
 	name, show := "the link to region "+to.Name, "ss -tin dst "+to.Peer
+	advice := ""
+	if s.Full && lease < leaseFor(s.Rate) {
+		advice = fmt.Sprintf(" (at this rate a large transaction can cause an election, unless consensus.lease_duration is %v)", leaseFor(s.Rate))
+	}
 	switch {
 	case s.DropsLarge:
 		return name + " drops large packets and carries small ones: lower the MTU of this machine's route to it", show
 	case s.RoundTrip < loopbackRoundTrip:
 	case s.Loss >= lossToldWithoutBBR && s.Algorithm != link.BBR:
-		return fmt.Sprintf("%s loses %.1f %% of its packets and carries %s, with %s for congestion control: load BBR, which losses slow far less",
-			name, 100*s.Loss, megabits(s.Rate), s.Algorithm), loadBBR
+		return fmt.Sprintf("%s loses %.1f %% of its packets and carries %s, with %s for congestion control: load BBR, which losses slow far less%s",
+			name, 100*s.Loss, megabits(s.Rate), s.Algorithm, advice), loadBBR
+	case advice != "":
+		return fmt.Sprintf("%s is full at %s%s", name, megabits(s.Rate), advice), fmt.Sprint("paxosctl cluster set consensus.lease_duration=", leaseFor(s.Rate))
 	case s.Full && s.Loss >= lossTold:
 		return fmt.Sprintf("%s is full at %s, and loses %.1f %% of its packets", name, megabits(s.Rate), 100*s.Loss), show
 	case s.Full:
@@ -72,6 +78,22 @@ func trouble(to config.Region, s link.State) (text, fix string) {
 		return fmt.Sprintf("%s loses %.1f %% of its packets", name, 100*s.Loss), show
 	}
 	return "", ""
+}
+
+const (
+	// narrowRate is what a link of 2 Mbit/s delivers at least, in bytes a second. The default lease is tested there.
+	narrowRate = 1.5e6 / 8
+	// narrowLease suits half of that rate, and the narrowest links get narrowLeaseMax.
+	narrowLease, narrowLeaseMax = 3 * time.Second, 24 * time.Second
+)
+
+// leaseFor returns the lease that outlasts the losses which a large transaction causes on a link with some rate, or 0 if
+// the link is not narrow. It doubles whenever the rate halves.
+func leaseFor(bytesPerSecond float64) (lease time.Duration) {
+	for enough := narrowRate; bytesPerSecond < enough && lease < narrowLeaseMax; enough /= 2 {
+		lease = max(2*lease, narrowLease)
+	}
+	return lease
 }
 
 func megabits(bytesPerSecond float64) string { return fmt.Sprintf("%.1f Mbit/s", bytesPerSecond*8/1e6) }

@@ -13,8 +13,10 @@ import (
 // outpacedSymptom stands for that of liveness.Confirmation if the links are the cause.
 const outpacedSymptom = "its links to the other regions have carried only a trickle, and another region's are far better"
 
-// contest is the last comparison of this leader's links with those of the others.
+// contest compares this leader's links with those of the others.
 type contest struct {
+	spell links.Spell
+	// The last contest that this leader has lost.
 	at     time.Time
 	faster []string // regions
 }
@@ -38,32 +40,35 @@ func (p *Prover) observeLinks(now time.Time) {
 		p.Note(liveness.Confirmation, liveness.Advanced)
 	}
 	p.mu.Lock()
-	last := p.contest
+	if winners := p.contest.spell.Observe(now, b, p.limits.Overdue); len(winners) > 0 {
+		p.contest.at, p.contest.faster = now, winners
+	}
+	due, lost := p.contest.spell.Due(now, p.limits.Overdue), now.Sub(p.contest.at) < p.limits.Late
 	p.mu.Unlock()
-	switch age := now.Sub(last.at); {
-	case age < p.limits.Late && len(last.faster) > 0:
+	switch {
+	case lost:
 		p.Note(liveness.Confirmation, liveness.Failed)
-	case age >= p.limits.Overdue && b.Trickles():
+	case due != links.NoRound:
 		wake(p.compare)
 	}
 }
 
-// compareLinks holds a contest.
+// compareLinks holds the round of a contest that is due.
 func (p *Prover) compareLinks(ctx context.Context) {
+	began := time.Now()
 	p.mu.Lock()
-	recent := time.Since(p.contest.at) < p.limits.Overdue
+	round := p.contest.spell.Due(began, p.limits.Overdue)
 	p.mu.Unlock()
 	b, st := p.backlog()
-	if recent || !b.Trickles() {
+	if round == links.NoRound || !b.Trickles() {
 		return
 	}
-	faster := links.Outpacing(ctx, p.cfg.Shards.Main().Peers().Clients(), st, b.Rate)
-	if after, _ := p.backlog(); after.Rate == 0 || after.Rate > 2*b.Rate { // all links may have recovered meanwhile
-		faster = nil
-	}
+	faster := links.Outpacing(ctx, p.cfg.Shards.Main().Peers().Clients(), st, b.Rate, round)
+	p.cfg.Logger.Info("commits wait for slow links: compared them with those of the other regions",
+		"bytes_per_second", int(b.Rate), "faster_regions", faster, "final", round == links.Final)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.contest = contest{time.Now(), faster}
+	p.contest.spell.Ended(round, began, time.Now(), faster, p.limits.Overdue)
 }
 
 // outpaced reports whether a contest is why the proof Confirmation is overdue. The caller holds mu.

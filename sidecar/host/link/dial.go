@@ -15,6 +15,8 @@ type Use struct {
 	Silence time.Duration
 	// Entries marks the connection on which a leader proposes.
 	Entries bool
+	// Ballast marks a connection that only measures the link. What it has not sent when it is closed is dropped.
+	Ballast bool
 }
 
 const (
@@ -50,6 +52,9 @@ func (d *Dialer) Dial(ctx context.Context, address string, use Use) (net.Conn, e
 		return nil, err
 	}
 	tune(tcp, use.Silence)
+	if use.Ballast {
+		_ = tcp.SetLinger(0) // it fails only if the connection is closed
+	}
 	return d.watch(address, tcp, use), nil
 }
 

@@ -6,8 +6,7 @@
 //     attempt that began it has given up, and its answer serves the next attempt.
 //   - Every address of a name is tried within one attempt, also if the first ones drop packets.
 //   - The kernel holds little that it has not sent yet. So a short message can pass a long one on the same connection.
-//   - A connection that overflows the queue of a very narrow link is slowed, so that the others keep working.
-//   - Connections use BBR where the kernel lets them.
+//   - Connections use BBR where the kernel lets them. The kernel alone decides how fast they send.
 //
 // No promise about data depends on the figures of this package.
 package link

@@ -122,6 +122,12 @@ func TestStateOfAHistory(t *testing.T) {
 		{"busy", func(int) sample { return sample{Counters: busy} }, State{Rate: 250_000}},
 		{"a burst is not a full link", func(age int) sample { return sample{Counters: busy, full: age < 5} }, State{Rate: 250_000}},
 		{"full", func(age int) sample { return sample{Counters: busy, full: age < 10} }, State{Rate: 250_000, Full: true}},
+		{"the transfer has just ended", func(age int) sample {
+			if age < 4 {
+				return sample{}
+			}
+			return sample{Counters: busy, full: true}
+		}, State{Rate: 250_000, Full: true}},
 		{"lossy", func(int) sample { return sample{Counters: lossy} }, State{Rate: 250_000, Loss: 0.05}},
 		{"a burst overflows the queue", func(age int) sample {
 			if age%10 < 3 {
@@ -129,12 +135,18 @@ func TestStateOfAHistory(t *testing.T) {
 			}
 			return sample{Counters: busy}
 		}, State{Rate: 250_000}},
+		{"a spell of loss has passed", func(age int) sample {
+			if age < 15 {
+				return sample{Counters: busy}
+			}
+			return sample{Counters: lossy}
+		}, State{Rate: 250_000}},
 		{"full and lossy", func(int) sample { return sample{Counters: lossy, full: true} }, State{Rate: 250_000, Loss: 0.05, Full: true}},
 		{"late answers are no loss", func(int) sample { return sample{Counters: lossy, needless: 10} }, State{Rate: 250_000}},
 		{"one break", func(age int) sample { return sample{choked: max(0, 4-10*age)} }, State{}},
 		{"a wrong MTU", func(age int) sample { return sample{choked: age % 3 / 2} }, State{DropsLarge: true}},
 		{"entries begin to wait", func(age int) sample { return sample{entriesWait: age < 2, entriesBytes: 1000} }, State{EntriesWait: true}},
-		{"entries wait", func(age int) sample { return sample{entriesWait: age < 3, entriesBytes: 1000} }, State{EntriesWait: true, EntriesRate: 1000}},
+		{"entries wait", func(age int) sample { return sample{entriesWait: age < 3, entriesBytes: 1000} }, State{EntriesWait: true, EntriesRate: 1000, EntriesSince: time.Unix(998, 0)}},
 	} {
 		var h history
 		for age := 2 * lossSamples; age >= 0; age-- {

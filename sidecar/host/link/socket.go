@@ -44,7 +44,6 @@ func (l listener) Accept() (net.Conn, error) {
 	}
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		tune(tcp, 0) // the server's pings find a silent caller
-		conn = &pacedConn{TCPConn: tcp}
 	}
 	return &acceptedConn{Conn: conn, opened: time.Now()}, nil
 }

@@ -37,8 +37,8 @@ type State struct {
 	Algorithm string        // of congestion control
 	RoundTrip time.Duration // the shortest of late
 
-	Rate       float64 // bytes a second that have arrived there, in the last seconds
-	Loss       float64 // the share of segments that were lost in the last half minute; 0 if they were too few to tell
+	Rate       float64 // bytes a second that have arrived there in the last seconds; with Full, while data waited
+	Loss       float64 // the share of segments that were lost in the last half minute; 0 if they were too few to tell, or have ended
 	Full       bool    // data has waited for the link during most of the last quarter of a minute
 	DropsLarge bool    // connections open, and die at their first large packet
 
@@ -46,6 +46,8 @@ type State struct {
 	EntriesWait bool
 	// EntriesRate is the bytes a second on their connection, if entries have waited during most of the last seconds; else 0.
 	EntriesRate float64
+	// EntriesSince is when they were first seen to wait in these seconds, if EntriesRate is not 0.
+	EntriesSince time.Time
 }
 
 // sample is what has happened on a link within one interval.
@@ -99,7 +101,8 @@ func (h history) loss(staysFull bool) float64 {
 			segments, retransmitted, needless = segments+x.Segments, retransmitted+x.Retransmitted, needless+x.needless
 		}
 	}
-	if retransmitted < needless+lostMin || segments == 0 {
+	goesOn := slices.ContainsFunc(h.last(fullSamples), func(x sample) bool { return x.Retransmitted > x.needless })
+	if retransmitted < needless+lostMin || segments == 0 || !goesOn {
 		return 0
 	}
 	return min(1, float64(retransmitted-needless)/float64(segments))
@@ -110,9 +113,10 @@ func (h history) state() (s State) {
 		return s
 	}
 	full, choked := 0, 0
+	var bytesWhileFull uint64
 	for _, x := range h.last(fullSamples) {
 		if x.full {
-			full++
+			full, bytesWhileFull = full+1, bytesWhileFull+x.SentBytes
 		}
 	}
 	for _, x := range h.last(chokedSamples) {
@@ -124,16 +128,19 @@ func (h history) state() (s State) {
 	recent := h.last(rateSamples + 1)
 	seconds := recent[len(recent)-1].at.Sub(recent[0].at).Seconds()
 	var entriesRate float64
-	waited := 0
+	var waited []time.Time
 	for _, x := range recent[1:] {
 		s.Rate += float64(x.SentBytes) / seconds
 		entriesRate += float64(x.entriesBytes) / seconds
 		if s.EntriesWait = x.entriesWait; x.entriesWait {
-			waited++
+			waited = append(waited, x.at)
 		}
 	}
-	if waited >= rateSamples-1 {
-		s.EntriesRate = entriesRate
+	if s.Full { // the last seconds may have come after the transfer
+		s.Rate = float64(bytesWhileFull) / float64(full) / SampleEvery.Seconds()
+	}
+	if len(waited) >= rateSamples-1 {
+		s.EntriesRate, s.EntriesSince = entriesRate, waited[0]
 	}
 	return s
 }

@@ -19,7 +19,7 @@ type link struct {
 
 // conn is a connection whose counters go into those of its link.
 type conn struct {
-	*pacedConn
+	*net.TCPConn
 	dialer *Dialer
 	link   *link
 	use    Use
@@ -40,7 +40,7 @@ func (d *Dialer) watch(address string, tcp *net.TCPConn, use Use) *conn {
 		}
 		d.links[address] = l
 	}
-	c := &conn{pacedConn: &pacedConn{TCPConn: tcp}, dialer: d, link: l, use: use, opened: time.Now()}
+	c := &conn{TCPConn: tcp, dialer: d, link: l, use: use, opened: time.Now()}
 	control(tcp, func(fd int) { l.algorithm, _ = unix.GetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_CONGESTION) })
 	l.conns[c] = struct{}{}
 	return c
@@ -59,7 +59,7 @@ func (c *conn) Close() error {
 	if _, open := c.link.conns[c]; open {
 		delete(c.link.conns, c)
 		info := c.count()
-		if info != nil && time.Since(c.opened) < youngFor && info.Total_retrans >= 2 && info.Bytes_sent >= info.Bytes_retrans+info.Bytes_acked+largeBytes {
+		if info != nil && !c.use.Ballast && time.Since(c.opened) < youngFor && info.Total_retrans >= 2 && info.Bytes_sent >= info.Bytes_retrans+info.Bytes_acked+largeBytes {
 			c.link.now.choked++
 		}
 	}
@@ -126,6 +126,21 @@ func (d *Dialer) Sample(now time.Time) {
 		l.history.add(l.now)
 		l.now = sample{}
 	}
+}
+
+// Delivered returns how many bytes have arrived at an address up to this moment, on all connections.
+func (d *Dialer) Delivered(address string) uint64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	l := d.links[address]
+	if l == nil {
+		return 0
+	}
+	bytes := l.total.SentBytes
+	for c := range l.conns {
+		bytes += max(c.Acknowledged(), c.counted.SentBytes) - c.counted.SentBytes
+	}
+	return bytes
 }
 
 // State returns what the samples say about the link to an address.

@@ -35,7 +35,7 @@ const (
 	Advanced           // a part of a large transaction ahead of the proof has got through
 	Passed
 	Needless // the region has no database in service
-	Failed   // the proof comes far more slowly than it would in another region, so it is overdue at once
+	Failed   // for the limit Overdue, the proof has come far more slowly than it would in another region
 )
 
 // State is what a region tells the others. Its values travel between regions, and older sidecars send the empty one.

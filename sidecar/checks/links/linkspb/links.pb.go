@@ -76,8 +76,11 @@ func (x *TryRequest) GetTargets() []string {
 }
 
 type TryReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Reached       []string               `protobuf:"bytes,1,rep,name=reached,proto3" json:"reached,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The targets that have got all of the bytes.
+	Reached []string `protobuf:"bytes,1,rep,name=reached,proto3" json:"reached,omitempty"`
+	// By target, the bytes that have arrived there meanwhile on any connection. Older sidecars leave it empty.
+	Delivered     map[string]uint64 `protobuf:"bytes,2,rep,name=delivered,proto3" json:"delivered,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -115,6 +118,13 @@ func (*TryReply) Descriptor() ([]byte, []int) {
 func (x *TryReply) GetReached() []string {
 	if x != nil {
 		return x.Reached
+	}
+	return nil
+}
+
+func (x *TryReply) GetDelivered() map[string]uint64 {
+	if x != nil {
+		return x.Delivered
 	}
 	return nil
 }
@@ -207,9 +217,13 @@ const file_links_proto_rawDesc = "" +
 	"\n" +
 	"TryRequest\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x12\x18\n" +
-	"\atargets\x18\x02 \x03(\tR\atargets\"$\n" +
+	"\atargets\x18\x02 \x03(\tR\atargets\"\xa8\x01\n" +
 	"\bTryReply\x12\x18\n" +
-	"\areached\x18\x01 \x03(\tR\areached\"\x1f\n" +
+	"\areached\x18\x01 \x03(\tR\areached\x12D\n" +
+	"\tdelivered\x18\x02 \x03(\v2&.quorate.links.TryReply.DeliveredEntryR\tdelivered\x1a<\n" +
+	"\x0eDeliveredEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x1f\n" +
 	"\aBallast\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\fR\x05bytes\"\n" +
 	"\n" +
@@ -230,23 +244,25 @@ func file_links_proto_rawDescGZIP() []byte {
 	return file_links_proto_rawDescData
 }
 
-var file_links_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_links_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_links_proto_goTypes = []any{
 	(*TryRequest)(nil), // 0: quorate.links.TryRequest
 	(*TryReply)(nil),   // 1: quorate.links.TryReply
 	(*Ballast)(nil),    // 2: quorate.links.Ballast
 	(*Absorbed)(nil),   // 3: quorate.links.Absorbed
+	nil,                // 4: quorate.links.TryReply.DeliveredEntry
 }
 var file_links_proto_depIdxs = []int32{
-	0, // 0: quorate.links.Links.Try:input_type -> quorate.links.TryRequest
-	2, // 1: quorate.links.Links.Absorb:input_type -> quorate.links.Ballast
-	1, // 2: quorate.links.Links.Try:output_type -> quorate.links.TryReply
-	3, // 3: quorate.links.Links.Absorb:output_type -> quorate.links.Absorbed
-	2, // [2:4] is the sub-list for method output_type
-	0, // [0:2] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	4, // 0: quorate.links.TryReply.delivered:type_name -> quorate.links.TryReply.DeliveredEntry
+	0, // 1: quorate.links.Links.Try:input_type -> quorate.links.TryRequest
+	2, // 2: quorate.links.Links.Absorb:input_type -> quorate.links.Ballast
+	1, // 3: quorate.links.Links.Try:output_type -> quorate.links.TryReply
+	3, // 4: quorate.links.Links.Absorb:output_type -> quorate.links.Absorbed
+	3, // [3:5] is the sub-list for method output_type
+	1, // [1:3] is the sub-list for method input_type
+	1, // [1:1] is the sub-list for extension type_name
+	1, // [1:1] is the sub-list for extension extendee
+	0, // [0:1] is the sub-list for field type_name
 }
 
 func init() { file_links_proto_init() }
@@ -260,7 +276,7 @@ func file_links_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_links_proto_rawDesc), len(file_links_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

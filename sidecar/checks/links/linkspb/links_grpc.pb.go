@@ -29,7 +29,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type LinksClient interface {
-	// Try sends a number of bytes to each of some regions at once, and names those that got them within two seconds.
+	// Try sends a number of bytes to each of some regions at once, and says what has arrived within three seconds.
 	Try(ctx context.Context, in *TryRequest, opts ...grpc.CallOption) (*TryReply, error)
 	// Absorb drops what it gets.
 	Absorb(ctx context.Context, in *Ballast, opts ...grpc.CallOption) (*Absorbed, error)
@@ -67,7 +67,7 @@ func (c *linksClient) Absorb(ctx context.Context, in *Ballast, opts ...grpc.Call
 // All implementations must embed UnimplementedLinksServer
 // for forward compatibility.
 type LinksServer interface {
-	// Try sends a number of bytes to each of some regions at once, and names those that got them within two seconds.
+	// Try sends a number of bytes to each of some regions at once, and says what has arrived within three seconds.
 	Try(context.Context, *TryRequest) (*TryReply, error)
 	// Absorb drops what it gets.
 	Absorb(context.Context, *Ballast) (*Absorbed, error)
