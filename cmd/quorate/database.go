@@ -121,7 +121,11 @@ func checkServer(ctx context.Context, conn *pgx.Conn, cfg config.Config, out io.
 		if err != nil {
 			return err
 		}
-		problems = append(problems, changes...)
+		logins, err := admissionProblems(ctx, conn, withRecord(cfg))
+		if err != nil {
+			return err
+		}
+		problems = slices.Concat(problems, changes, logins)
 	}
 	for _, f := range lost {
 		problems = append(problems, preflight.Problem{Name: f.Probe, Text: f.String(), Mend: f.Fix(), Fatal: f.Feature == internals.Replication && !f.Untried})

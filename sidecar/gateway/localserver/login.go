@@ -288,6 +288,11 @@ func (a *localAttempt) loginAt(ctx context.Context, address pgserver.ClientAddre
 	}
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Now()) })
 	b, err := a.handshake(conn, clientKey)
+	if err == nil && b.unasked && address.IsSocket() {
+		if err = a.checkUnasked(ctx); err != nil {
+			b.Close()
+		}
+	}
 	if err == nil {
 		err = a.locate(b)
 	}
@@ -402,7 +407,7 @@ func (a *localAttempt) handshake(conn net.Conn, clientKey []byte) (*session, err
 			}
 			return nil, r
 		case 'R':
-			asked = true
+			b.unasked, asked = !asked, true // the last such message says that the login has succeeded
 			if err := a.authenticate(body, proof, send); err != nil {
 				return nil, err
 			}

@@ -21,6 +21,7 @@ import (
 	"quorate/sidecar/gateway/results"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/admission"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/postgres/pgwire"
 	"quorate/sidecar/postgres/probing"
@@ -53,6 +54,7 @@ type Server struct {
 	leaders *routing.Leaders
 	prober  *probing.Prober
 	log     *slog.Logger
+	rules   *admission.Keeper
 	recent  refusal.Recent // why a role that exists cannot log in, or nobody can
 
 	cancelClient func(context.Context, pgwire.CancelKey) bool
@@ -83,6 +85,7 @@ func New(cfg Config) *Server {
 		cancelClient: cfg.CancelClient, fresh: cfg.Fresh, routines: cfg.Routines, earlyCommits: earlycommit.New(cfg.Region.DataDir, cfg.Registry, cfg.Logger),
 		clients: leaderClients{all: map[*leaderClient]bool{}, moving: map[string]*moving{}},
 		inDoubt: newInDoubtTransactions(), logins: make(queue, loginsMax), pool: cfg.Pool}
+	h.rules = admission.NewKeeper(cfg.Database, cfg.Region.DataDir, cfg.Logger)
 	h.carried = prometheus.NewGauge(prometheus.GaugeOpts{Name: "quorate_gateway_peer_sessions",
 		Help: "Sessions with this region's PostgreSQL whose clients are connected to other regions' gateways."})
 	cfg.Registry.MustRegister(h.carried)
@@ -107,6 +110,7 @@ func (h *Server) Results() *results.Board { return &h.results }
 type session struct {
 	routing.Backend
 	tag      entry.Tag // 0: none
+	unasked  bool      // the server has asked for no password
 	commits  *commitWatch
 	routines *Routines // of its database; nil: it has no tag
 }

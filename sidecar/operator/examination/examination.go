@@ -74,7 +74,7 @@ func Examine(ctx context.Context, s Subject, within time.Duration) *diagnosispb.
 	connected := true
 	if s.Server != nil {
 		well := !slices.ContainsFunc(known.Findings, func(f *diagnosispb.Finding) bool { return f.GetSeverity() == diagnosis.SeverityError })
-		checks := e.serverChecks(s.Server, known.ReplicationSlot)
+		checks := append(e.serverChecks(s.Server, known.ReplicationSlot), e.logins(s.Server, cfg))
 		if cfg.KeepsSessions() != config.KeepOff {
 			checks = append(checks, e.sessionChangers(s.SessionChangers))
 		}

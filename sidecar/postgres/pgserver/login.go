@@ -40,6 +40,10 @@ type Verifier struct {
 	Keep string
 	// Read is what they set quorate.read to; empty: nothing.
 	Read string
+	// Exists says whether the server has the role.
+	Exists bool
+	// Loaded is when the connection that has asked last read the server's files.
+	Loaded time.Time
 }
 
 const (
@@ -80,6 +84,7 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 	defer cancel()
 	var stored, digest, defaults, keep, read string
 	var exists, expired bool
+	var loaded time.Time
 	iterations := iterationsDefault
 	err = db.withLogins(ctx, func(conn *pgx.Conn) error {
 		return conn.QueryRow(ctx, `SELECT r.oid IS NOT NULL, coalesce(r.rolpassword, ''), coalesce(r.rolvaliduntil < now(), false),
@@ -92,17 +97,17 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 				hashtextextended(concat((SELECT string_agg(c, ',' ORDER BY s.setrole <> 0, s.setdatabase <> 0, c COLLATE "C") FROM pg_db_role_setting s, unnest(s.setconfig) c
 					WHERE s.setrole IN (0, r.oid) AND s.setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = $4))
 					AND NOT starts_with(c, '`+globals.ReadOnlyOverride+`') AND (c NOT LIKE 'quorate.%' OR c ~ '^quorate[.](shard|commit)='))), 0)::text, -- the others are marks of one server
-				`+roleDefault("$5")+`, `+roleDefault("'quorate.read'")+`
+				`+roleDefault("$5")+`, `+roleDefault("'quorate.read'")+`, pg_conf_load_time()
 			FROM (VALUES (true)) one LEFT JOIN pg_authid r ON r.rolname = $1`, role, iterationsDefault, login, db.DatabaseName(), config.KeepSetting).
-			Scan(&exists, &stored, &expired, &iterations, &digest, &defaults, &keep, &read)
+			Scan(&exists, &stored, &expired, &iterations, &digest, &defaults, &keep, &read, &loaded)
 	})
 	if err != nil {
 		return v, "", fmt.Errorf("read the password's verifier: %w", err)
 	}
 	v, ok := ParseVerifier(stored)
+	v.Login, v.Defaults, v.Keep, v.Read, v.Exists, v.Loaded = digest, defaults, keep, read, exists, loaded
 	switch {
 	case ok && !expired:
-		v.Login, v.Defaults, v.Keep, v.Read = digest, defaults, keep, read
 		return v, "", nil
 	case !exists:
 	case expired:
@@ -114,7 +119,7 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 	}
 	mac := hmac.New(sha256.New, []byte(secret))
 	mac.Write([]byte(role))
-	v = Verifier{Verifier: pgwire.Verifier{Iterations: iterations, Salt: mac.Sum(nil)[:saltBytes], StoredKey: make([]byte, sha256.Size), ServerKey: make([]byte, sha256.Size)}}
+	v.Verifier = pgwire.Verifier{Iterations: iterations, Salt: mac.Sum(nil)[:saltBytes], StoredKey: make([]byte, sha256.Size), ServerKey: make([]byte, sha256.Size)}
 	_, _ = rand.Read(v.StoredKey) // never fails
 	_, _ = rand.Read(v.ServerKey)
 	return v, why, nil
@@ -205,9 +210,8 @@ type ClientAddress struct {
 func (a ClientAddress) String() string { return a.network + " " + a.address }
 
 // ClientAddresses lists how clients' sessions can reach the server: as postgres.dsn says
-// and, if that is a Unix socket, also by TCP. For pg_hba.conf often lets only the users of
-// the operating system in by the socket, which is the sidecar's, and asks for passwords by
-// TCP.
+// and, if that is a Unix socket, also by TCP, without TLS and with it. At the socket, pg_hba.conf
+// often admits only the role that has the name of the sidecar's user.
 func (db *Server) ClientAddresses() []ClientAddress {
 	var all []ClientAddress
 	for _, way := range append([]*pgconn.FallbackConfig{{Host: db.base.Host, Port: db.base.Port, TLSConfig: db.base.TLSConfig}}, db.base.Fallbacks...) {
@@ -216,7 +220,10 @@ func (db *Server) ClientAddresses() []ClientAddress {
 		all = append(all, a)
 	}
 	if all[0].network == "unix" {
-		all = append(all, ClientAddress{network: "tcp", address: net.JoinHostPort("127.0.0.1", strconv.Itoa(int(db.base.Port)))})
+		plain := ClientAddress{network: "tcp", address: net.JoinHostPort("127.0.0.1", strconv.Itoa(int(db.base.Port)))}
+		encrypted := plain
+		encrypted.encryption = &tls.Config{InsecureSkipVerify: true} // it only satisfies hostssl, and does not leave the machine
+		all = append(all, plain, encrypted)
 	}
 	return all
 }

@@ -1,0 +1,167 @@
+package admission
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"reflect"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/durable"
+)
+
+// File in data_dir has the copy of the rules.
+const File = "pg_hba.json"
+
+// Server is what a Keeper needs of this region's server.
+type Server interface {
+	// ForLogin is a Session on the connection that answers the questions of logins.
+	ForLogin(context.Context, func(context.Context, *pgx.Conn) error) error
+	// LoadedAt returns when the server's main process last read its files.
+	LoadedAt(context.Context) (time.Time, error)
+}
+
+// Keeper has a copy of the rules that the server has loaded. PostgreSQL's views show only what its files say now.
+type Keeper struct {
+	server Server
+	path   string // empty: the copy is not saved
+	log    *slog.Logger
+
+	turn    chan struct{} // holds a token during a renewal
+	unsaved bool          // the file lacks the copy; used with the token
+	now     atomic.Pointer[kept]
+}
+
+// kept is a copy, which never changes.
+type kept struct {
+	rules  *Rules    // without lines if none could be taken yet
+	fault  error     // why the lines of the file were not taken
+	loaded time.Time // what the last caller of Current has passed
+}
+
+// NewKeeper returns a Keeper with the copy that dataDir has, if any.
+func NewKeeper(server Server, dataDir string, log *slog.Logger) *Keeper {
+	k := &Keeper{server: server, log: log, turn: make(chan struct{}, 1)}
+	rules := &Rules{}
+	if dataDir != "" {
+		k.path = filepath.Join(dataDir, File)
+		text, err := os.ReadFile(k.path)
+		if err == nil {
+			err = json.Unmarshal(text, rules)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			log.Warn("cannot read the copy of pg_hba.conf, and will make a new one", "file", k.path, "err", err)
+			rules = &Rules{}
+		}
+	}
+	k.now.Store(&kept{rules: rules})
+	return k
+}
+
+// UnknownError says that the rules in force were never seen.
+type UnknownError struct{ Cause error }
+
+func (e *UnknownError) Error() string {
+	return fmt.Sprintf("the sidecar does not know which pg_hba.conf the server has loaded: %v", e.Cause)
+}
+
+func (c *kept) result() (*Rules, error) {
+	if len(c.rules.Lines) == 0 {
+		return nil, &UnknownError{c.fault}
+	}
+	return c.rules, nil
+}
+
+// Current returns the rules in force. loaded is what pg_conf_load_time has just returned on the connection of
+// Server.ForLogin. While that stays the same, Current asks the server nothing.
+func (k *Keeper) Current(ctx context.Context, loaded time.Time) (*Rules, error) {
+	if now := k.now.Load(); now.loaded.Equal(loaded) {
+		return now.result()
+	}
+	return k.renew(ctx, loaded)
+}
+
+// Renew reads the files again, and returns the rules in force. Call it soon after each reload, before the next edit
+// hides what was loaded.
+func (k *Keeper) Renew(ctx context.Context) (*Rules, error) { return k.renew(ctx, time.Time{}) }
+
+func (k *Keeper) renew(ctx context.Context, loaded time.Time) (*Rules, error) {
+	select {
+	case k.turn <- struct{}{}:
+		defer func() { <-k.turn }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	was := k.now.Load()
+	if loaded.IsZero() {
+		loaded = was.loaded
+	} else if was.loaded.Equal(loaded) { // another login has done it
+		return was.result()
+	}
+	var files *reading
+	err := k.server.ForLogin(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		files, err = read(ctx, conn)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("read pg_hba.conf: %w", err)
+	}
+	next := &kept{rules: was.rules, loaded: loaded}
+	if !reflect.DeepEqual(&files.Rules, was.rules) || len(files.Lines) == 0 {
+		at, err := k.server.LoadedAt(ctx)
+		if err != nil {
+			return nil, fmt.Errorf("ask when pg_hba.conf was loaded: %w", err)
+		}
+		next.rules, next.fault = files.inForce(at, was.rules)
+	}
+	k.now.Store(next)
+	if k.unsaved = k.unsaved || !reflect.DeepEqual(next.rules, was.rules); k.unsaved {
+		k.save(next.rules)
+	}
+	return next.result()
+}
+
+var errNotLoaded = errors.New("the file was edited after the last reload")
+
+// why returns the reason for which a server that last reloaded at a time does not have this version.
+func (v version) why(loadedAt time.Time) error {
+	if v.fault == nil && v.changed.After(loadedAt) {
+		return errNotLoaded
+	}
+	return v.fault
+}
+
+// inForce returns the rules with those parts of the files that the server has loaded, and why the lines are not among them.
+func (r *reading) inForce(loadedAt time.Time, before *Rules) (_ *Rules, fault error) {
+	rules := r.Rules
+	if fault = r.lines.why(loadedAt); fault != nil {
+		rules.Lines = before.Lines
+	}
+	if r.mappings.why(loadedAt) != nil {
+		rules.Mappings = before.Mappings
+	}
+	if r.authority.why(loadedAt) != nil {
+		rules.Authority = before.Authority
+	}
+	return &rules, fault
+}
+
+// save leaves the rules in force even if it fails.
+func (k *Keeper) save(rules *Rules) {
+	text, err := json.Marshal(rules)
+	if err == nil && k.path != "" {
+		err = durable.WriteBytes(k.path, text)
+	}
+	if k.unsaved = err != nil; k.unsaved {
+		k.log.Warn("cannot save the copy of pg_hba.conf", "err", err)
+		_ = os.Remove(k.path) // after a restart, an older copy would be worse than none
+	}
+}

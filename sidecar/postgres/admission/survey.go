@@ -1,0 +1,174 @@
+package admission
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/preflight"
+	"quorate/sidecar/postgres/hba"
+)
+
+// survey tries every role with every database, to find the clients whom a line admits and for whom the sidecar could
+// not open a session.
+type survey struct {
+	*Rules
+	Setup
+	facts *facts
+
+	stranded     map[*hba.Line][]string // the roles that the line admits, and for which the sidecar has no line of its own
+	passwordless []string
+}
+
+// role is one that can log in.
+type role struct {
+	Name       string
+	Replicates bool
+	NoPassword bool // it has none, and is not the sidecar's or the first superuser
+}
+
+func (r *Rules) survey(ctx context.Context, conn *pgx.Conn, setup Setup) ([]preflight.Problem, error) {
+	rows, _ := conn.Query(ctx, `SELECT rolname, rolreplication OR rolsuper, rolpassword IS NULL AND oid <> 10 AND rolname <> session_user
+		FROM pg_authid WHERE rolcanlogin ORDER BY 1`)
+	roles, err := pgx.CollectRows(rows, pgx.RowToStructByPos[role])
+	if err != nil {
+		return nil, err
+	}
+	rows, _ = conn.Query(ctx, "SELECT datname FROM pg_database WHERE datallowconn ORDER BY 1")
+	databases, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil {
+		return nil, err
+	}
+	s := &survey{Rules: r, Setup: setup, facts: newFacts(ctx, On(conn)), stranded: map[*hba.Line][]string{}}
+	for _, one := range roles {
+		if err := errors.Join(ctx.Err(), s.try(one, databases)); err != nil {
+			return nil, err
+		}
+	}
+	return s.problems(), nil
+}
+
+// holds takes a doubt about quotes for a no. Such lines have a problem of their own.
+func holds(is bool, err error) (bool, error) {
+	if errors.Is(err, hba.ErrQuoted) {
+		return false, nil
+	}
+	return is, err
+}
+
+func (s *survey) try(who role, databases []string) error {
+	var own []*hba.Line
+	for i := range s.Lines {
+		if has, err := holds(s.HasRole(&s.Lines[i], who.Name, s.facts)); err != nil {
+			return err
+		} else if has && s.Lines[i].IsForGateway() {
+			own = append(own, &s.Lines[i])
+		}
+	}
+	var clients []hba.Client
+	for _, name := range databases {
+		clients = append(clients, hba.Client{Role: who.Name, Database: name})
+	}
+	if who.Replicates {
+		clients = append(clients, hba.Client{Role: who.Name, Physical: true})
+	}
+	for _, c := range clients {
+		var earlier []*hba.Line
+		for _, l := range own {
+			if has, err := holds(s.HasDatabase(l, c, s.facts)); err != nil {
+				return err
+			} else if !has || slices.ContainsFunc(earlier, func(e *hba.Line) bool { return e.Hides(l) }) {
+				continue
+			}
+			earlier = append(earlier, l)
+			if err := s.tryLine(l, who, c); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// tryLine takes note if a client whom a line matches cannot log in through the gateway.
+func (s *survey) tryLine(l *hba.Line, who role, c hba.Client) error {
+	add := func(names []string) []string {
+		if len(names) > 0 && names[len(names)-1] == who.Name {
+			return names
+		}
+		return append(names, who.Name)
+	}
+	switch {
+	case l.Method == hba.Reject || l.Lacks() != "":
+		return nil
+	case who.NoPassword && (l.Method == hba.Trust || !s.Enforced && (l.Method == hba.Cert || l.Method == hba.LDAP)):
+		s.passwordless = add(s.passwordless)
+		return nil
+	case !s.Enforced && !l.Method.TakesSCRAM(): // it is among those that are not upheld
+		return nil
+	}
+	ways := s.Ways
+	if !l.Method.TakesSCRAM() && s.SocketDir != "" {
+		ways = append(slices.Clone(ways), hba.Client{})
+	}
+	for _, way := range ways {
+		c.Address, c.TLS = way.Address, way.TLS
+		if carries, err := holds(s.carries(l, c)); carries || err != nil {
+			return err
+		}
+	}
+	s.stranded[l] = add(s.stranded[l])
+	return nil
+}
+
+// carries reports whether the server admits a connection of the sidecar for a client that has the line l.
+func (s *survey) carries(l *hba.Line, sidecar hba.Client) (bool, error) {
+	own, err := s.First(sidecar, s.facts)
+	switch {
+	case own == nil || own.ClientCert != "":
+		return false, err
+	case !l.Method.TakesSCRAM() && !Carries(own, l):
+		return false, nil
+	case own.Method == hba.Peer:
+		return s.Maps(own.Map, s.SystemUser, sidecar.Role, s.facts)
+	}
+	return !l.Method.TakesSCRAM() || own.Method.TakesSCRAM(), nil
+}
+
+func (s *survey) problems() (found []preflight.Problem) {
+	for i := range s.Lines {
+		l := &s.Lines[i]
+		if roles := s.stranded[l]; len(roles) > 0 {
+			found = append(found, preflight.Problem{Name: problemLine, Mend: s.mend(l, roles),
+				Text: fmt.Sprintf("%s admits roles that cannot log in through the gateway, because no line admits the sidecar's connection for them: %s", l.Place, some(roles))})
+		}
+	}
+	if s.Passwords && len(s.passwordless) > 0 {
+		found = append(found, preflight.Problem{Name: problemPasswords, Text: "these roles cannot log in through the gateway, because they have no password: " + some(s.passwordless),
+			Mend: "give them SCRAM passwords, or admit them by cert or ldap under enforce_pg_hba (" + guide + ")"})
+	}
+	return found
+}
+
+// sidecarsMap is the name that the fixes give the sidecar's map.
+const sidecarsMap = "quorate"
+
+// mend returns the lines that the server needs for the sidecar's connections.
+func (s *survey) mend(l *hba.Line, roles []string) string {
+	const where = "add this line to pg_hba.conf in every region, after the line for the sidecar's own role and before all others that match: "
+	own := hba.Line{Type: "host", Databases: l.Databases, Roles: l.Roles, Host: hba.Loopback.String() + "/32", Method: hba.SCRAM}
+	switch {
+	case l.Method == hba.Cert:
+		own.Type, own.Host, own.Method, own.Written = "local", "", hba.Peer, []string{"map=" + sidecarsMap}
+		var mappings []string
+		for _, name := range roles {
+			mappings = append(mappings, sidecarsMap+" "+hba.Quote(s.SystemUser)+" "+hba.Quote(name))
+		}
+		return where + own.String() + " ; and these to pg_ident.conf: " + some(mappings)
+	case l.Method.TakesPassword(): // 127.0.0.1 stays free for the same roles' SCRAM passwords
+		own.Type, own.Host, own.Method, own.Written = "local", "", l.Method, l.Written
+	}
+	return where + own.String()
+}

@@ -1,0 +1,72 @@
+package pgserver
+
+import (
+	"context"
+	"net"
+	"os/user"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/replication/pgsession"
+	"quorate/replication/preflight"
+	"quorate/sidecar/postgres/admission"
+	"quorate/sidecar/postgres/hba"
+	"quorate/sidecar/postgres/pgserver/purpose"
+)
+
+// ForLogin runs f, for which a client's login waits, on the standing connection for verifiers. A client that
+// leaves does not interrupt f, because that would close the connection.
+func (db *Server) ForLogin(ctx context.Context, f func(context.Context, *pgx.Conn) error) error {
+	ctx, cancel := forLookup(context.WithoutCancel(ctx))
+	defer cancel()
+	return db.withLogins(ctx, func(conn *pgx.Conn) error { return f(ctx, conn) })
+}
+
+// LoadedAt returns when the server's main process last read its files. Only a new session knows that: an older one
+// gives the time at which it has read them itself.
+func (db *Server) LoadedAt(ctx context.Context) (at time.Time, err error) {
+	conn, err := db.connectTo(ctx, maintenanceDatabase, purpose.Logins)
+	if err != nil {
+		return at, err
+	}
+	defer pgsession.Close(conn)
+	err = conn.QueryRow(ctx, "SELECT pg_conf_load_time()").Scan(&at)
+	return at, err
+}
+
+// SocketAddress returns the way to the server through its Unix socket in a directory.
+func (db *Server) SocketAddress(dir string) (a ClientAddress) {
+	a.network, a.address = pgconn.NetworkAddress(dir, db.base.Port)
+	return a
+}
+
+// IsSocket reports whether the address is that of a Unix socket.
+func (a ClientAddress) IsSocket() bool { return a.network == "unix" }
+
+// SeenAs returns the address and the encryption that pg_hba.conf sees of a connection to this address.
+func (a ClientAddress) SeenAs(conn net.Conn) hba.Client {
+	seen := hba.Client{TLS: a.encryption != nil}
+	if from, is := conn.LocalAddr().(*net.TCPAddr); is {
+		seen.Address = from.AddrPort().Addr().Unmap()
+	}
+	return seen
+}
+
+// AdmissionProblems is admission.Problems with the ways that lead to this server now.
+func (db *Server) AdmissionProblems(ctx context.Context, conn *pgx.Conn, s admission.Setup) ([]preflight.Problem, error) {
+	for _, address := range db.ClientAddresses() {
+		within, cancel := context.WithTimeout(ctx, lookupSilent)
+		if probe, err := db.DialForClient(within, address); err == nil {
+			s.Ways = append(s.Ways, address.SeenAs(probe))
+			probe.Close()
+		}
+		cancel()
+	}
+	s.SystemUser = "postgres" // no sidecar runs as root, but quorate check may
+	if own, err := user.Current(); err == nil && own.Uid != "0" {
+		s.SystemUser = own.Username
+	}
+	return admission.Problems(ctx, conn, s)
+}
