@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	"quorate/paxosgroup"
+	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
 	"quorate/sidecar/checks/profile"
 	"quorate/sidecar/cluster"
@@ -58,6 +59,7 @@ const unattendedMax = 5 * time.Second
 func Run(ctx context.Context, cfg config.Config, log *slog.Logger) error {
 	log = log.With("region", cfg.Region)
 	pgsession.LogEndedTo(log)
+	catalog.KeepLoadedFilesIn(cfg.DataDir)
 	fdstore.Inherit(unattendedMax)
 	takeServerStops(cfg.DataDir) // it was meant for an earlier process
 	var adoptionFailed time.Time

@@ -67,6 +67,7 @@ func checkLoadable(ctx context.Context, conn *pgx.Conn) error {
 
 // unloadedFiles selects the files that were changed after the server loaded them. A time in the future says nothing.
 // It takes the time of the inode, because rsync and package managers give a new file an old time of modification.
+// A file whose digest in $2 is still right does not count, unless the server has reloaded after $3: see loadedFiles.
 //
 // The sidecar writes postgresql.auto.conf too, and reloads a moment later. So a fresh change of that file counts only if it has another
 // value than this session. An older one always counts, because a session that was idle may have loaded it alone: see NoteLoaded.
@@ -74,10 +75,12 @@ func checkLoadable(ctx context.Context, conn *pgx.Conn) error {
 const unloadedFiles = `WITH entries AS MATERIALIZED (SELECT seqno, applied, setting AS exact, sourcefile, lower(name COLLATE "C") AS name, lower(setting COLLATE "C") AS setting, sourcefile LIKE '%/postgresql.auto.conf' AS auto FROM pg_file_settings),
 	files (path) AS (SELECT unnest(ARRAY[current_setting('config_file'), current_setting('hba_file'), current_setting('ident_file')])
 		UNION SELECT sourcefile FROM entries e WHERE NOT auto OR e.name NOT IN ('default_transaction_read_only', 'synchronous_standby_names')
-			AND e.setting IS DISTINCT FROM lower(current_setting(e.name, true) COLLATE "C"))
-	SELECT ARRAY(SELECT path FROM files, pg_stat_file(path, true) f WHERE f.change > least(pg_conf_load_time(), $1::timestamptz) AND f.change <= clock_timestamp()
-		UNION SELECT path FROM concat(current_setting('data_directory'), '/postgresql.auto.conf') path, pg_stat_file(path, true) f
-			WHERE $1 IS NOT NULL AND (f.change IS NULL OR f.change > least(pg_conf_load_time(), $1) AND f.change <= clock_timestamp() - interval '2 s')
+			AND e.setting IS DISTINCT FROM lower(current_setting(e.name, true) COLLATE "C")),
+	touched AS MATERIALIZED (SELECT path, f.size FROM files, pg_stat_file(path, true) f WHERE f.change > least(pg_conf_load_time(), $1::timestamptz) AND f.change <= clock_timestamp()
+		UNION SELECT path, f.size FROM concat(current_setting('data_directory'), '/postgresql.auto.conf') path, pg_stat_file(path, true) f
+			WHERE $1 IS NOT NULL AND (f.change IS NULL OR f.change > least(pg_conf_load_time(), $1) AND f.change <= clock_timestamp() - interval '2 s'))
+	SELECT ARRAY(SELECT path FROM touched f
+			WHERE CASE WHEN least(pg_conf_load_time(), $1) <= $3::timestamptz AND $2::jsonb ? path THEN ` + digestOfFile + ` IS DISTINCT FROM $2 ->> path ELSE true END
 		UNION SELECT sourcefile FROM pg_settings
 			WHERE name = 'synchronous_standby_names' AND sourcefile IS NOT NULL AND (SELECT bool_or(applied) FROM entries)
 			AND current_setting('synchronous_standby_names') IS DISTINCT FROM (SELECT exact FROM entries e WHERE e.name = 'synchronous_standby_names' ORDER BY seqno DESC LIMIT 1)
@@ -96,8 +99,9 @@ func NoteLoaded(conn *pgx.Conn, at time.Time) {
 
 // UnloadedFiles returns the server's files of settings and of access rules that have edits which are not in force.
 func UnloadedFiles(ctx context.Context, conn *pgx.Conn) (paths []string, err error) {
-	loaded, noted := conn.PgConn().CustomData()[loadedKey].(time.Time)
-	if err := conn.QueryRow(ctx, unloadedFiles, pgtype.Timestamptz{Time: loaded, Valid: noted}).Scan(&paths); err != nil {
+	known := knownLoaded()
+	at, noted := conn.PgConn().CustomData()[loadedKey].(time.Time)
+	if err := conn.QueryRow(ctx, unloadedFiles, pgtype.Timestamptz{Time: at, Valid: noted}, known.Digests, known.At.Add(sameLoadWithin)).Scan(&paths); err != nil {
 		return nil, fmt.Errorf("look for edits of the configuration that are not loaded: %w", err)
 	}
 	return paths, nil

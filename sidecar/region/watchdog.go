@@ -73,6 +73,7 @@ func (c *connection) watchdog(ctx context.Context) error {
 			return w.stopWrites(ctx, fault)
 		}
 		w.setUnwatched(false)
+		w.noteReload(ctx, seen)
 		if time.Since(checked) > checkEvery-watchInterval/2 { // Ticks are not exactly apart.
 			checked = time.Now()
 			if err := w.checkSettings(ctx); err != nil {
@@ -87,9 +88,10 @@ type watchdog struct {
 	conn               *connection
 	watching, checking pgserver.PeriodicCheck
 	backlog            backlog
-	databases          string // identifies the server's set of databases
-	logins             int64  // how many sessions of clients the server has begun
-	suspected          bool   // the last round saw another standby with the sidecar's name
+	databases          string    // identifies the server's set of databases
+	logins             int64     // how many sessions of clients the server has begun
+	loadedAt           time.Time // the last reload whose files were noted
+	suspected          bool      // the last round saw another standby with the sidecar's name
 }
 
 // renew replaces the watchdog's session if the server has ended it. Confirmations then wait for the next complete round.
@@ -99,6 +101,7 @@ func (w *watchdog) renew(ctx context.Context) error {
 		return nil
 	}
 	w.setUnwatched(true)
+	w.loadedAt = time.Time{} // reloads may go unseen meanwhile
 	return c.reopener.Renew(ctx, &c.watch, purpose.Watchdog, nil)
 }
 
@@ -113,9 +116,23 @@ func (w *watchdog) setUnwatched(on bool) {
 	}
 }
 
+// noteReload notes the contents of the server's files after each reload, by which a change of role tells an edit from a touch.
+func (w *watchdog) noteReload(ctx context.Context, seen observation) {
+	if seen.loadedAt.Equal(w.loadedAt) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, pgserver.CheckWithin)
+	defer cancel()
+	if err := catalog.NoteLoadedFiles(ctx, w.conn.watch, !w.loadedAt.IsZero()); err != nil { // HEALTH names a file that cannot be read
+		w.conn.log.Debug("cannot note what the server has loaded", "err", err)
+	}
+	w.loadedAt = seen.loadedAt
+}
+
 // observation is the server's state in one round.
 type observation struct {
 	start       time.Time // of the postmaster
+	loadedAt    time.Time // of its configuration
 	standbys    int       // others with the sidecar's name
 	publication string
 	synchronous bool // synchronous_standby_names names the sidecar
@@ -143,17 +160,16 @@ func (w *watchdog) observe(ctx context.Context) (seen observation, err error) {
 	var databases, standbyNames string
 	var visible []uint64
 	var sending, commitWaits bool
-	var loadedAt time.Time
 	var flushed entry.LSN
 	asked := time.Now()
 	seen.proved = c.synchronous()
 	err = c.watch.QueryRow(ctx, askState,
 		catalog.DefaultPublication, c.cfg.Postgres.ApplicationName, c.region.incarnationName(), c.region.inSuspense(time.UnixMicro(c.mark.Run)),
-	).Scan(&seen.start, &loadedAt, &flushed, &standbyNames, &seen.standbys, &sending, &commitWaits, &sessions, &databases, &logins, &visible, &seen.publication)
+	).Scan(&seen.start, &seen.loadedAt, &flushed, &standbyNames, &seen.standbys, &sending, &commitWaits, &sessions, &databases, &logins, &visible, &seen.publication)
 	if err != nil {
 		return seen, whyEnded(ctx, err)
 	}
-	c.readOnly.loadedAt.Store(&loadedAt)
+	c.readOnly.loadedAt.Store(new(seen.loadedAt))
 	c.server.NoteCommits(asked, commitWaits)
 	w.noteBacklog(commitWaits, flushed)
 	if sending {
