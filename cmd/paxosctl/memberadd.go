@@ -34,6 +34,7 @@ type inviter struct {
 	replace       bool
 	names         []string
 	peers, routes []string // in the order of names
+	hosts         []string // further names for every certificate
 	kind, caDir   string
 	valid         time.Duration
 	certificates  func() (time.Duration, error)
@@ -80,6 +81,7 @@ func newInviter(cmd *cobra.Command, a *addressing) *inviter {
 	f.StringArrayVar(&in.peers, "peer", nil, "`host:port` at which the other regions reach the machine's listen.peer; one for each region")
 	f.StringArrayVar(&in.routes, "nats-route", nil, "`host:port` of its listen.nats_cluster, for the embedded change feed; one for each region")
 	f.StringVar(&in.caDir, "ca-dir", "", "`directory` of the CA from paxosctl cert init")
+	f.StringSliceVar(&in.hosts, "host", nil, "further `names` and addresses for the certificates that --ca-dir signs, such as that of a load balancer")
 	f.DurationVar(&in.valid, "token-validity", time.Hour, "how long a token can be used")
 	wait := f.Bool("wait", true, "wait until the regions have joined; a token needs that")
 	cmd.RunE = func(cmd *cobra.Command, names []string) error {
@@ -110,6 +112,8 @@ func (in *inviter) prepare(cmd *cobra.Command, a *addressing, wait bool) (err er
 		return coded(exitUsage, "give one --nats-route for each region, in the same order")
 	case len(slices.Compact(slices.Sorted(slices.Values(in.names)))) != n:
 		return coded(exitUsage, "a region is named twice")
+	case in.caDir == "" && in.hosts != nil:
+		return coded(exitUsage, "--host needs --ca-dir, which signs the certificates")
 	case in.caDir == "":
 		return nil
 	case !wait:
@@ -285,7 +289,7 @@ func (in *inviter) sign(ctx context.Context, c *recordClient, region config.Reco
 		return "", err
 	}
 	host, _, _ := net.SplitHostPort(region.Peer) // the leader has checked it
-	certificate, err := in.ca.Certify(region.Name, key, []string{host, "localhost", "127.0.0.1", "::1"}, life)
+	certificate, err := in.ca.Certify(region.Name, key, append([]string{host, "localhost", "127.0.0.1", "::1"}, in.hosts...), life)
 	if err != nil {
 		return "", err
 	}

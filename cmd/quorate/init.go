@@ -50,12 +50,16 @@ alone has the change feed and shards, and cannot be dropped or renamed.
 	f.StringArrayVar(&in.peers, "peer", nil, "a region and where its sidecar is reached: `NAME=HOST:PORT`; repeat it for each")
 	f.StringVar(&in.out, "out", "", "`file` to write, which must not exist; default: stdout")
 	f.StringVar(&caDir, "ca-dir", "", "`directory` of the cluster's CA, which is made if it is missing: certificates for this region and for paxosctl are written beside --out")
+	f.StringSliceVar(&in.hosts, "host", nil, "further `names` and addresses for the certificate that --ca-dir makes, such as that of a load balancer")
 	f.Uint64Var(&in.transactionID, "transaction-id", 0, "on a new server beside an old one: the transaction `id` that quorate check prints there")
 	in.addFlags(cmd)
 	cmd.RunE = in.runAtSite(func(cmd *cobra.Command) error {
 		in.founds = true
 		if err := errors.Join(in.complete(), in.checkOut()); err != nil {
 			return &usageError{err}
+		}
+		if caDir == "" && in.hosts != nil {
+			return &usageError{errors.New("--host needs --ca-dir, which makes the certificate")}
 		}
 		if caDir != "" {
 			if in.out == "" {
@@ -111,7 +115,7 @@ func (in *initial) certify(caDir string, log io.Writer) error {
 	}
 	dir := filepath.Dir(in.tls.Cert)
 	host, _, _ := net.SplitHostPort(in.address) // file has checked it
-	_, err = ca.Issue(dir, in.region, credentials.Identity{Region: in.region}, []string{host, "localhost", "127.0.0.1", "::1"}, certificateLife)
+	_, err = ca.Issue(dir, in.region, credentials.Identity{Region: in.region}, append([]string{host, "localhost", "127.0.0.1", "::1"}, in.hosts...), certificateLife)
 	if err == nil || errors.Is(err, fs.ErrExist) {
 		_, err = ca.Issue(dir, "paxosctl", credentials.Identity{Role: credentials.RoleAdmin}, nil, certificateLife)
 	}

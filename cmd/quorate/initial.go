@@ -36,6 +36,7 @@ type initial struct {
 	kind                          string            // of this region; empty: a voter
 	listen                        map[string]string // what is laid over the section listen
 	tls                           credentials.Files // zero: no TLS
+	hosts                         []string          // further names for the certificate that init makes
 	inherited                     []byte            // further settings, as YAML
 	founds                        bool              // the file creates a cluster
 	transactionID                 uint64            // that the server must reach before the region can lead; 0: not known
