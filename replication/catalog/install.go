@@ -91,6 +91,7 @@ var objectFiles = []string{
 	"announce",
 	"role_changes",
 	"databases",
+	"clients",
 	"globals",
 	"indexes",
 	"ahead",

@@ -106,7 +106,10 @@ func (c *connection) serveDatabase(ctx context.Context, d *database.Database) er
 	g, ctx := errgroup.WithContext(ctx)
 	views := &sqlviews.Publisher{
 		Region: c.cfg, ClusterID: c.region.clusterID, Shards: c.shards, Session: d.Periodic, Health: c.region.health, Log: d.Log,
-		Synchronous: c.synchronous, Database: d.ID,
+		Synchronous: c.synchronous, Database: d.ID, Clients: c.region.gatewayClients,
+	}
+	if views.Clients != nil {
+		views.Clients.SetKey(d.ID, d.Keys.Current)
 	}
 	if !d.IsFirst() {
 		views.Due = d.Gauge.DueWithin(idleViewsEvery)

@@ -22,6 +22,7 @@ import (
 	"quorate/sidecar/cluster/role"
 	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/clients"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/postgres/probing"
 	"quorate/sidecar/shard"
@@ -50,10 +51,12 @@ type Region struct {
 	prober    *probing.Prober
 	examiner  Examiner
 	doubt     *doubt.State
-	proofs    *prover.Prover
-	result    func(entry.Tag, uint64) []byte   // see Config.Result
-	explain   func(process uint32, why string) // see Config.Explain
-	blame     func(process uint32, why string) // see Config.Blame
+
+	gatewayClients *clients.Registry
+	proofs         *prover.Prover
+	result         func(entry.Tag, uint64) []byte   // see Config.Result
+	explain        func(process uint32, why string) // see Config.Explain
+	blame          func(process uint32, why string) // see Config.Blame
 
 	shards *shard.Set
 	main   *shard.Shard
@@ -100,6 +103,8 @@ type Config struct {
 	Examiner   Examiner          // of that server; nil: there is none
 	LogFlushed func() uint64     // see prover.Config
 	Doubt      *doubt.State      // that the gateway obeys; nil: there is no gateway
+	// GatewayClients has the sessions that gateways have opened with this server; nil: there is no gateway.
+	GatewayClients *clients.Registry
 	// Result returns entry.Payload.Result for a transaction, and may wait for a moment; nil: there is no gateway.
 	Result func(tag entry.Tag, xid uint64) []byte
 	// Explain tells a gateway's client why its session is about to be terminated; nil: there is no gateway.
@@ -114,7 +119,7 @@ func New(c Config) *Region {
 	r := &Region{
 		cfg: s.Region, clusterID: s.ClusterID, others: s.Others, clients: s.Clients, cpus: s.CPUs, metrics: newMetrics(s.Registry),
 		mu: &monitor.Monitor{}, health: &health.Board{}, stoppages: replaystop.Load(s.Region.DataDir, s.Logger),
-		seeding: c.Seeding, outcomes: c.Outcomes, prober: c.Prober, examiner: c.Examiner, ledger: &shard.Ledger{}, doubt: c.Doubt,
+		seeding: c.Seeding, outcomes: c.Outcomes, prober: c.Prober, examiner: c.Examiner, ledger: &shard.Ledger{}, doubt: c.Doubt, gatewayClients: c.GatewayClients,
 		result: c.Result, explain: c.Explain, blame: c.Blame,
 	}
 	if r.doubt == nil {

@@ -16,6 +16,7 @@ CREATE OR REPLACE FUNCTION quorate.public_functions() RETURNS name[] LANGUAGE sq
     check_loose_message, enter_large_objects, keep_messages, large_object_created, large_object_goes, large_object_of, large_object_opened,
     large_object_page, large_object_truncated, large_object_unlinked, large_object_written, refuse_overlap,
     answer, has_consumers, slot_answer,
+    backends, client_addr,
     can_renumber, columns, command_types, definition, detached, emptied_first, extensions, family, first_word,
     foreign_options, index_starts, is_replaced, named_in, new_columns, next_in_batch, next_in_execute, only_statement, options,
     outer_context, own_log, path_within, reached, refuse_copies, refuse_ddl, refuse_early, refuse_half_detached, refuse_on_temporary, refuse_ours,
@@ -34,13 +35,13 @@ LANGUAGE sql STABLE AS $$
     SELECT p.grantee, pg_catalog.unnest(p.privileges::text[]) FROM (VALUES
         (0::oid, '{USAGE}', kind = 'SCHEMA'),
         (0, '{EXECUTE}', kind = 'FUNCTION' AND (schema <> 'quorate' OR name = ANY (quorate.public_functions()))),
-        (0, '{SELECT}', kind = 'TABLE' AND name ~ '^(lag|log|log_holds|log_mark|problems|regions|shards|slots|status|open_view|gate_[0-9]+_view)$'),
+        (0, '{SELECT}', kind = 'TABLE' AND name ~ '^(clients|lag|log|log_holds|log_mark|problems|regions|shards|slots|status|open_view|gate_[0-9]+_view)$'),
         (0, '{SELECT}', kind = 'SEQUENCE' AND name IN ('brake', 'opened', 'opened_below', 'reached')),
         (0, '{SELECT}', kind = 'SEQUENCE' AND name IN ('move_by', 'move_from', 'move_to', 'tags_from') AND level < /* catalog.LevelPrivateTables */),
         (0, '{SELECT}', kind = 'TABLE' AND name ~ '^(level|log_batch|log_columns|open|published|shard|slot_state|version|gate_[0-9]+)$' AND level < /* catalog.LevelPrivateTables */),
         ('pg_monitor'::pg_catalog.regrole, '{SELECT}', kind = 'TABLE' AND name = 'history'),
         (sidecar, '{SELECT}', kind = 'TABLE' AND name ~ '^(level|open|shard|slot_state|version|gate_[0-9]+)$'),
-        (sidecar, '{SELECT,INSERT,UPDATE,DELETE}', kind = 'TABLE' AND name IN ('act', 'log_batch', 'log_columns', 'published')),
+        (sidecar, '{SELECT,INSERT,UPDATE,DELETE}', kind = 'TABLE' AND name IN ('act', 'client', 'log_batch', 'log_columns', 'published')),
         (sidecar, '{EXECUTE}', kind = 'FUNCTION' AND name IN ('note_reached', 'prune_log'))) p (grantee, privileges, applies)
      WHERE p.applies
 $$;

@@ -18,6 +18,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/clients"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/shard/shardlog"
@@ -39,7 +40,8 @@ type Publisher struct {
 	Shards      Shards
 	Session     func(context.Context, func(*pgx.Conn) error) error // lends one for a step
 	Health      *health.Board
-	Synchronous func() bool // whether COMMIT was seen to wait for the sidecar
+	Synchronous func() bool       // whether COMMIT was seen to wait for the sidecar
+	Clients     *clients.Registry // nil: there is no gateway
 	Log         *slog.Logger
 
 	// Database is the one that Session leads to. A further one shows only main, and asks no other region.
@@ -73,7 +75,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 		states := p.statesOf(ctx, parts, v)
 		err := p.Session(ctx, func(conn *pgx.Conn) error {
 			if conn != p.conn { // the last publication of a lost session may have committed
-				p.conn, v.history = conn, nil
+				p.conn, v.history, v.clients = conn, nil, 0
 				for _, shown := range v.shown {
 					*shown = view{}
 				}
@@ -114,9 +116,10 @@ func (p *Publisher) Run(ctx context.Context) error {
 // views is what this connection has published.
 type views struct {
 	shown    map[*shard.Shard]*view
-	appended bool        // to quorate.log, since it was pruned
-	prune    time.Time   // not before
-	history  fs.FileInfo // the file that quorate.history shows; nil: none yet
+	appended bool            // to quorate.log, since it was pruned
+	prune    time.Time       // not before
+	history  fs.FileInfo     // the file that quorate.history shows; nil: none yet
+	clients  clients.Version // up to which quorate.clients goes
 }
 
 // pruneEvery is how often quorate.log is brought down to its limits. Where that takes long,
@@ -190,6 +193,9 @@ func (p *Publisher) publishOnce(ctx context.Context, parts []*shard.Shard, state
 		return err
 	}
 	if err := p.publishHistory(ctx, v); err != nil {
+		return err
+	}
+	if err := p.publishClients(ctx, v); err != nil {
 		return err
 	}
 	if !v.appended || time.Now().Before(v.prune) {
