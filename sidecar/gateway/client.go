@@ -32,6 +32,8 @@ type client struct {
 	binding []byte   // see pgwire.ChannelBinding
 	packet  *pgwire.Packet
 	proved  func() // is called when the client has proved its password
+
+	forwarded bool // by a load balancer, so even a loopback address may be that of another machine
 }
 
 func (c *client) send(messages ...pgproto3.BackendMessage) error {

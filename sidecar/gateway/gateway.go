@@ -15,6 +15,7 @@ import (
 
 	"quorate/replication/entry"
 	"quorate/sidecar/cluster"
+	"quorate/sidecar/gateway/balancer"
 	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
@@ -63,6 +64,8 @@ type Gateway struct {
 	further      databases
 	unreplicated database // stands for all that are not replicated
 
+	balancers balancer.List
+	refusals  *refusal.Log
 	listeners []listener
 	serving   sync.WaitGroup
 }
@@ -91,6 +94,7 @@ func New(cfg Config) *Gateway {
 		}
 		return shards.Fresh(ctx)
 	}}
+	g.balancers, g.refusals = cfg.Region.Gateway.Balancers(), refusal.NewLog(cfg.Logger)
 	g.first = &database{notifications: g.newHub()}
 	g.further = databases{added: make(chan struct{}, 1), all: map[entry.Database]*database{}}
 	g.metrics = newMetrics(cfg.Registry, g.sessions.count)
@@ -163,5 +167,6 @@ func (g *Gateway) Run(ctx context.Context) error {
 	g.close()
 	g.serving.Wait()
 	g.pool.Close()
+	g.refusals.Flush()
 	return nil
 }

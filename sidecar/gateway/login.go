@@ -27,7 +27,7 @@ func (g *Gateway) serve(ctx context.Context, pending *pendingLogin, writes bool)
 	raw := &idleTrackingConn{Conn: socket.Quick(pending.accepted), of: pending}
 	defer context.AfterFunc(ctx, func() { _ = raw.SetDeadline(time.Now().Add(farewellWithin)) })()
 	defer raw.Close()
-	c, err := g.readStartup(raw)
+	c, err := g.greet(raw)
 	if err != nil {
 		g.refused(c, err)
 		return
@@ -164,7 +164,7 @@ func (g *Gateway) checkStartup(c *client) error {
 		return g.drainedRefusal(refusal.CodeCannotConnectNow, "region %s is drained")
 	case parameters["user"] == "":
 		return refusal.New(refusal.CodeNotAuthorized, "no PostgreSQL user name specified in startup packet")
-	case g.cfg.Keeper != nil && c.conn == c.raw && !g.cfg.Region.TLS.AllowPlain && !credentials.Local(c.raw.RemoteAddr()):
+	case g.cfg.Keeper != nil && c.conn == c.raw && !g.cfg.Region.TLS.AllowPlain && (c.forwarded || !credentials.Local(c.raw.RemoteAddr())):
 		r := refusal.New(refusal.CodeNotAuthorized, "the gateway requires TLS")
 		r.Hint = "Connect with sslmode=require, or better verify-full."
 		return r
@@ -196,7 +196,7 @@ func (g *Gateway) newLoginRequest(parameters map[string]string, writes bool) (ro
 	return o, nil
 }
 
-// refused reports a failed login to the client, and counts it. Malformed connections are closed silently.
+// refused reports a failed login to the client, and counts and logs it. Malformed connections are closed silently.
 func (g *Gateway) refused(c *client, err error) {
 	var r *refusal.Error
 	switch {
@@ -212,6 +212,7 @@ func (g *Gateway) refused(c *client, err error) {
 		code = pgwire.ErrorCode(r.Raw[pgwire.HeaderBytes:])
 	}
 	g.metrics.refused.WithLabelValues(code).Inc()
+	g.logRefusal(c, r)
 	c.refuse(r)
 }
 

@@ -164,6 +164,10 @@ type Gateway struct {
 	// SessionsPerAddressMax is the largest number of sessions from one address, such as
 	// that of an application server.
 	SessionsPerAddressMax int `yaml:"sessions_per_address_max"`
+	// ProxyProtocolFrom is the addresses and networks of [load balancers](../guides/load-balancers.md)
+	// that begin each connection with a PROXY header, which has the client's address. Connections from
+	// these must have a header, and others must not.
+	ProxyProtocolFrom []string `yaml:"proxy_protocol_from,omitempty"`
 	// ReuseSessions is how long after its log-in a session with this region's server is
 	// given to further clients, one after the other, for applications that connect for each
 	// request. 0: every client gets a new one.

@@ -66,6 +66,7 @@ func (d *decoder) validate(c Config) {
 	between(d, "gateway.sessions_max", c.Gateway.SessionsMax, 1, 1_000_000)
 	between(d, "gateway.sessions_per_address_max", c.Gateway.SessionsPerAddressMax, 1, 1_000_000)
 	between(d, "gateway.reuse_sessions", c.Gateway.ReuseSessions, 0, time.Hour)
+	d.balancers(c.Gateway)
 	between(d, "stall_timeout", c.StallTimeout, 3*time.Second, 24*time.Hour)
 	d.consensus(c)
 	if c.Log.Dir != "" {
