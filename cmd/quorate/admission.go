@@ -19,5 +19,5 @@ func admissionProblems(ctx context.Context, conn *pgx.Conn, cfg *config.Config) 
 		return nil, err
 	}
 	defer db.Close()
-	return db.AdmissionProblems(ctx, conn, admission.Setup{Exposed: cfg.GatewayIsExposed(), Passwords: true})
+	return db.AdmissionProblems(ctx, conn, admission.Setup{Enforced: cfg.EnforcePgHBA, Exposed: cfg.GatewayIsExposed(), Passwords: true})
 }

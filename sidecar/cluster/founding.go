@@ -250,6 +250,9 @@ func (m *Member) found(ctx context.Context, id *Identity, probes map[string]*sid
 		if logLevel < catalog.LevelRecords {
 			return "cluster_record needs a newer sidecar in some region: install this version everywhere", nil
 		}
+		if m.cfg.EnforcePgHBA && logLevel < catalog.LevelAdmission {
+			return "enforce_pg_hba needs a newer sidecar in some region: install this version everywhere", nil
+		}
 		first.Record = config.NewRecord(m.cfg.Regions, m.cfg.Shared()).Encode()
 	}
 	own.Membership = paxosgroup.EncodeMembership(first)

@@ -148,7 +148,7 @@ func (r *Records) Propose(ctx context.Context, req *sidecarpb.ProposeRecordReque
 		if now.Epoch != req.Epoch {
 			return plan{}, errBusy
 		}
-		if err := r.checkGateways(record); err != nil {
+		if err := errors.Join(r.checkGateways(record), r.checkAdmission(record)); err != nil {
 			return plan{}, err
 		}
 		p, err := planChange(r.members.cfg, now, record)
@@ -166,6 +166,17 @@ func (r *Records) checkGateways(record *config.Record) error {
 		if region.Region().IsGateway() && r.members.cfg.Record().Region(region.Name) == nil {
 			return CheckGatewayLevel(region.Name, r.region.Status().LogLevel)
 		}
+	}
+	return nil
+}
+
+// checkAdmission refuses to turn enforce_pg_hba on while a region could not uphold it.
+func (r *Records) checkAdmission(record *config.Record) error {
+	if was := r.members.cfg.Record(); !record.Settings.EnforcePgHBA || was != nil && was.Settings.EnforcePgHBA {
+		return nil
+	}
+	if level := r.region.Status().LogLevel; level < catalog.LevelAdmission {
+		return fmt.Errorf("the log level is %d, and enforce_pg_hba needs %d: upgrade the sidecars of all regions first", level, catalog.LevelAdmission)
 	}
 	return nil
 }
@@ -334,7 +345,7 @@ func (r *Records) Adopt(ctx context.Context, req *sidecarpb.AdoptRequest) (*side
 		if err != nil {
 			return p, err
 		}
-		if err := errors.Join(c.cfg.CheckRecord(record), r.checkGateways(record)); err != nil {
+		if err := errors.Join(c.cfg.CheckRecord(record), r.checkGateways(record), r.checkAdmission(record)); err != nil {
 			return p, err
 		}
 		p.next.Record = record.Encode()

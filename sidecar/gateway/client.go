@@ -102,6 +102,9 @@ func (g *Gateway) encrypt(c *client, raw net.Conn, direct bool) error {
 	var shown *x509.Certificate
 	config := g.cfg.Keeper.Anyone(func(cert *x509.Certificate) { shown = cert })
 	config.NextProtos = []string{alpn}
+	if g.cfg.Region.Current().EnforcePgHBA {
+		config.ClientAuth = tls.RequestClientCert // the region that serves the session verifies it
+	}
 	conn := tls.Server(raw, config)
 	if err := conn.Handshake(); err != nil {
 		return err

@@ -33,10 +33,10 @@
 //     statement takes effect twice, and none runs that the client has not sent.
 //   - A sidecar connects to its own server only. What goes to another region goes through
 //     that region's sidecar.
-//   - Nobody gets in without proving to know the role's password, even where pg_hba.conf
-//     trusts the sidecar. The region whose server it is checks that itself.
-//   - What PostgreSQL decides stays with it: pg_hba.conf, NOLOGIN, connection limits,
-//     rights. An expired password does not match.
+//   - Nobody gets in without a password or a certificate, even where pg_hba.conf trusts the
+//     sidecar. The region whose server it is checks that itself, and applies the client's own line.
+//   - What PostgreSQL decides stays with it: the line for the sidecar's connection, NOLOGIN,
+//     connection limits, rights. An expired password does not match.
 //   - A session that writes ends when another region leads its shard, or goes on there
 //     with all that PostgreSQL keeps for it.
 //   - One path copies the bytes of all sessions, with or without TLS, local or remote.

@@ -93,24 +93,30 @@ func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, 
 	if err != nil {
 		return nil, err
 	}
+	o.Client = g.origin(c)
 	_ = c.raw.SetDeadline(time.Now().Add(routing.LeaderWait + startupWithin))
 	a, leader, err := g.router.Route(ctx, o)
 	if err != nil {
 		return nil, err
 	}
 	_ = c.raw.SetDeadline(time.Now().Add(startupWithin))
-	clientKey, err := c.authenticate(a)
+	proof, err := c.prove(a)
 	if err != nil {
 		a.Close()
 		return nil, err
 	}
-	c.proved()
+	if proof.Password == nil {
+		c.proved()
+	}
 	_ = c.raw.SetDeadline(time.Time{}) // the steps that follow have bounds of their own
-	b, leader, err := g.router.Connect(ctx, &o, a, leader, clientKey)
+	b, leader, err := g.router.Connect(ctx, &o, a, leader, proof)
 	if err != nil {
 		return nil, err
 	}
-	s := newSession(ctx, c.conn, b, o, clientKey, leader)
+	if proof.Accepted = true; proof.Password != nil { // only the server could check that
+		c.proved()
+	}
+	s := newSession(ctx, c.conn, b, o, proof, leader)
 	s.database = g.databaseOf(ctx, s)
 	options := tracking(s)
 	if o.Writes && s.replicated && !g.apart(s) {

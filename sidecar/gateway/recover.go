@@ -223,7 +223,7 @@ func (r *recovery) decide(life context.Context, o routing.Request) error {
 		r.findings.Untagged = found.Untagged()
 		result := found.Result(tag, r.findings.Last)
 		r.findings.Partial = string(result) == entry.MayBePartial
-		r.findings.Answer = results.Open(result, s.proof, tag, r.findings.Last)
+		r.findings.Answer = results.Open(result, s.proof.Key, tag, r.findings.Last)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -37,7 +37,7 @@ type session struct {
 	host    string           // the client's address
 	key     pgwire.CancelKey // that the client has
 	request routing.Request
-	proof   []byte // the ClientKey, with which the session is opened again elsewhere
+	proof   *routing.Proof // with which the session is opened again elsewhere
 
 	replicated bool // it is with a replicated database, as its server's region says
 	database   *database
@@ -90,7 +90,7 @@ type transit struct {
 	renumbered   time.Time // when types that the client was told of got other numbers; zero: never
 }
 
-func newSession(ctx context.Context, client net.Conn, b *routing.Backend, o routing.Request, proof []byte, leader routing.Leadership) *session {
+func newSession(ctx context.Context, client net.Conn, b *routing.Backend, o routing.Request, proof *routing.Proof, leader routing.Leadership) *session {
 	s := &session{ctx: ctx, client: client, backend: b, request: o, proof: proof, leader: leader, place: b.Place}
 	s.transit.idled = make(chan struct{}, 1)
 	s.changed = sync.NewCond(&s.mu)

@@ -76,6 +76,56 @@ func (MoveNotice_Step) EnumDescriptor() ([]byte, []int) {
 	return file_gateway_proto_rawDescGZIP(), []int{2, 0}
 }
 
+// Demand is what the client's line of pg_hba.conf asks for. Only the first goes with the fields above.
+type Verifier_Demand int32
+
+const (
+	Verifier_DEMAND_SCRAM    Verifier_Demand = 0
+	Verifier_DEMAND_PASSWORD Verifier_Demand = 1
+	Verifier_DEMAND_NOTHING  Verifier_Demand = 2 // the client's certificate is enough
+)
+
+// Enum value maps for Verifier_Demand.
+var (
+	Verifier_Demand_name = map[int32]string{
+		0: "DEMAND_SCRAM",
+		1: "DEMAND_PASSWORD",
+		2: "DEMAND_NOTHING",
+	}
+	Verifier_Demand_value = map[string]int32{
+		"DEMAND_SCRAM":    0,
+		"DEMAND_PASSWORD": 1,
+		"DEMAND_NOTHING":  2,
+	}
+)
+
+func (x Verifier_Demand) Enum() *Verifier_Demand {
+	p := new(Verifier_Demand)
+	*p = x
+	return p
+}
+
+func (x Verifier_Demand) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Verifier_Demand) Descriptor() protoreflect.EnumDescriptor {
+	return file_gateway_proto_enumTypes[1].Descriptor()
+}
+
+func (Verifier_Demand) Type() protoreflect.EnumType {
+	return &file_gateway_proto_enumTypes[1]
+}
+
+func (x Verifier_Demand) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Verifier_Demand.Descriptor instead.
+func (Verifier_Demand) EnumDescriptor() ([]byte, []int) {
+	return file_gateway_proto_rawDescGZIP(), []int{7, 0}
+}
+
 type ToServer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Part:
@@ -488,6 +538,7 @@ type OpenSession struct {
 	Early         bool                   `protobuf:"varint,3,opt,name=early,proto3" json:"early,omitempty"`                                                                                    // but do not refuse: the region will lead soon
 	Shard         string                 `protobuf:"bytes,4,opt,name=shard,proto3" json:"shard,omitempty"`                                                                                     // whose leader; empty: main's
 	Place         *Place                 `protobuf:"bytes,5,opt,name=place,proto3" json:"place,omitempty"`                                                                                     // if known; otherwise the answer says it
+	Client        *Client                `protobuf:"bytes,6,opt,name=client,proto3" json:"client,omitempty"`                                                                                   // older gateways do not send it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -557,6 +608,82 @@ func (x *OpenSession) GetPlace() *Place {
 	return nil
 }
 
+func (x *OpenSession) GetClient() *Client {
+	if x != nil {
+		return x.Client
+	}
+	return nil
+}
+
+// Client is what the gateway has seen of the client's connection.
+type Client struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"` // with the port
+	Tls           bool                   `protobuf:"varint,2,opt,name=tls,proto3" json:"tls,omitempty"`
+	Certificates  [][]byte               `protobuf:"bytes,3,rep,name=certificates,proto3" json:"certificates,omitempty"` // DER, not verified; the client has the key of the first
+	Gateway       string                 `protobuf:"bytes,4,opt,name=gateway,proto3" json:"gateway,omitempty"`           // the member that it is connected to
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Client) Reset() {
+	*x = Client{}
+	mi := &file_gateway_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Client) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Client) ProtoMessage() {}
+
+func (x *Client) ProtoReflect() protoreflect.Message {
+	mi := &file_gateway_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Client.ProtoReflect.Descriptor instead.
+func (*Client) Descriptor() ([]byte, []int) {
+	return file_gateway_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Client) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *Client) GetTls() bool {
+	if x != nil {
+		return x.Tls
+	}
+	return false
+}
+
+func (x *Client) GetCertificates() [][]byte {
+	if x != nil {
+		return x.Certificates
+	}
+	return nil
+}
+
+func (x *Client) GetGateway() string {
+	if x != nil {
+		return x.Gateway
+	}
+	return ""
+}
+
 // Place is where a session that writes belongs, as it was when it began. Without either
 // field it is not known, because there was no shard beside main.
 type Place struct {
@@ -569,7 +696,7 @@ type Place struct {
 
 func (x *Place) Reset() {
 	*x = Place{}
-	mi := &file_gateway_proto_msgTypes[5]
+	mi := &file_gateway_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -581,7 +708,7 @@ func (x *Place) String() string {
 func (*Place) ProtoMessage() {}
 
 func (x *Place) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_proto_msgTypes[5]
+	mi := &file_gateway_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -594,7 +721,7 @@ func (x *Place) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Place.ProtoReflect.Descriptor instead.
 func (*Place) Descriptor() ([]byte, []int) {
-	return file_gateway_proto_rawDescGZIP(), []int{5}
+	return file_gateway_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Place) GetShard() string {
@@ -619,13 +746,14 @@ type Verifier struct {
 	Iterations    uint32                 `protobuf:"varint,2,opt,name=iterations,proto3" json:"iterations,omitempty"`
 	StoredKey     []byte                 `protobuf:"bytes,3,opt,name=stored_key,json=storedKey,proto3" json:"stored_key,omitempty"`
 	ServerKey     []byte                 `protobuf:"bytes,4,opt,name=server_key,json=serverKey,proto3" json:"server_key,omitempty"`
+	Demand        Verifier_Demand        `protobuf:"varint,5,opt,name=demand,proto3,enum=quorate.sidecar.Verifier_Demand" json:"demand,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Verifier) Reset() {
 	*x = Verifier{}
-	mi := &file_gateway_proto_msgTypes[6]
+	mi := &file_gateway_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -637,7 +765,7 @@ func (x *Verifier) String() string {
 func (*Verifier) ProtoMessage() {}
 
 func (x *Verifier) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_proto_msgTypes[6]
+	mi := &file_gateway_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -650,7 +778,7 @@ func (x *Verifier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Verifier.ProtoReflect.Descriptor instead.
 func (*Verifier) Descriptor() ([]byte, []int) {
-	return file_gateway_proto_rawDescGZIP(), []int{6}
+	return file_gateway_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Verifier) GetSalt() []byte {
@@ -681,17 +809,26 @@ func (x *Verifier) GetServerKey() []byte {
 	return nil
 }
 
+func (x *Verifier) GetDemand() Verifier_Demand {
+	if x != nil {
+		return x.Demand
+	}
+	return Verifier_DEMAND_SCRAM
+}
+
 // Login proves that the client knows the password.
 type Login struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClientKey     []byte                 `protobuf:"bytes,1,opt,name=client_key,json=clientKey,proto3" json:"client_key,omitempty"`
+	ClientKey     []byte                 `protobuf:"bytes,1,opt,name=client_key,json=clientKey,proto3" json:"client_key,omitempty"` // random if the client has not used SCRAM
+	Password      []byte                 `protobuf:"bytes,2,opt,name=password,proto3" json:"password,omitempty"`                    // only for DEMAND_PASSWORD
+	Accepted      bool                   `protobuf:"varint,3,opt,name=accepted,proto3" json:"accepted,omitempty"`                   // the session has been open before, and moves
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Login) Reset() {
 	*x = Login{}
-	mi := &file_gateway_proto_msgTypes[7]
+	mi := &file_gateway_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -703,7 +840,7 @@ func (x *Login) String() string {
 func (*Login) ProtoMessage() {}
 
 func (x *Login) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_proto_msgTypes[7]
+	mi := &file_gateway_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -716,7 +853,7 @@ func (x *Login) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Login.ProtoReflect.Descriptor instead.
 func (*Login) Descriptor() ([]byte, []int) {
-	return file_gateway_proto_rawDescGZIP(), []int{7}
+	return file_gateway_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Login) GetClientKey() []byte {
@@ -724,6 +861,20 @@ func (x *Login) GetClientKey() []byte {
 		return x.ClientKey
 	}
 	return nil
+}
+
+func (x *Login) GetPassword() []byte {
+	if x != nil {
+		return x.Password
+	}
+	return nil
+}
+
+func (x *Login) GetAccepted() bool {
+	if x != nil {
+		return x.Accepted
+	}
+	return false
 }
 
 type Opened struct {
@@ -740,7 +891,7 @@ type Opened struct {
 
 func (x *Opened) Reset() {
 	*x = Opened{}
-	mi := &file_gateway_proto_msgTypes[8]
+	mi := &file_gateway_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -752,7 +903,7 @@ func (x *Opened) String() string {
 func (*Opened) ProtoMessage() {}
 
 func (x *Opened) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_proto_msgTypes[8]
+	mi := &file_gateway_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -765,7 +916,7 @@ func (x *Opened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opened.ProtoReflect.Descriptor instead.
 func (*Opened) Descriptor() ([]byte, []int) {
-	return file_gateway_proto_rawDescGZIP(), []int{8}
+	return file_gateway_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Opened) GetGreeting() []byte {
@@ -821,7 +972,7 @@ type CancelRequest struct {
 
 func (x *CancelRequest) Reset() {
 	*x = CancelRequest{}
-	mi := &file_gateway_proto_msgTypes[9]
+	mi := &file_gateway_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -833,7 +984,7 @@ func (x *CancelRequest) String() string {
 func (*CancelRequest) ProtoMessage() {}
 
 func (x *CancelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_proto_msgTypes[9]
+	mi := &file_gateway_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -846,7 +997,7 @@ func (x *CancelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRequest.ProtoReflect.Descriptor instead.
 func (*CancelRequest) Descriptor() ([]byte, []int) {
-	return file_gateway_proto_rawDescGZIP(), []int{9}
+	return file_gateway_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CancelRequest) GetProcess() uint32 {
@@ -879,7 +1030,7 @@ type CancelReply struct {
 
 func (x *CancelReply) Reset() {
 	*x = CancelReply{}
-	mi := &file_gateway_proto_msgTypes[10]
+	mi := &file_gateway_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -891,7 +1042,7 @@ func (x *CancelReply) String() string {
 func (*CancelReply) ProtoMessage() {}
 
 func (x *CancelReply) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_proto_msgTypes[10]
+	mi := &file_gateway_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -904,7 +1055,7 @@ func (x *CancelReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelReply.ProtoReflect.Descriptor instead.
 func (*CancelReply) Descriptor() ([]byte, []int) {
-	return file_gateway_proto_rawDescGZIP(), []int{10}
+	return file_gateway_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *CancelReply) GetFound() bool {
@@ -923,7 +1074,7 @@ type AwaitWritesRequest struct {
 
 func (x *AwaitWritesRequest) Reset() {
 	*x = AwaitWritesRequest{}
-	mi := &file_gateway_proto_msgTypes[11]
+	mi := &file_gateway_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -935,7 +1086,7 @@ func (x *AwaitWritesRequest) String() string {
 func (*AwaitWritesRequest) ProtoMessage() {}
 
 func (x *AwaitWritesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_proto_msgTypes[11]
+	mi := &file_gateway_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -948,7 +1099,7 @@ func (x *AwaitWritesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitWritesRequest.ProtoReflect.Descriptor instead.
 func (*AwaitWritesRequest) Descriptor() ([]byte, []int) {
-	return file_gateway_proto_rawDescGZIP(), []int{11}
+	return file_gateway_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AwaitWritesRequest) GetShard() string {
@@ -966,7 +1117,7 @@ type AwaitWritesReply struct {
 
 func (x *AwaitWritesReply) Reset() {
 	*x = AwaitWritesReply{}
-	mi := &file_gateway_proto_msgTypes[12]
+	mi := &file_gateway_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -978,7 +1129,7 @@ func (x *AwaitWritesReply) String() string {
 func (*AwaitWritesReply) ProtoMessage() {}
 
 func (x *AwaitWritesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_proto_msgTypes[12]
+	mi := &file_gateway_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -991,7 +1142,7 @@ func (x *AwaitWritesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitWritesReply.ProtoReflect.Descriptor instead.
 func (*AwaitWritesReply) Descriptor() ([]byte, []int) {
-	return file_gateway_proto_rawDescGZIP(), []int{12}
+	return file_gateway_proto_rawDescGZIP(), []int{13}
 }
 
 type AwaitCommitsRequest struct {
@@ -1005,7 +1156,7 @@ type AwaitCommitsRequest struct {
 
 func (x *AwaitCommitsRequest) Reset() {
 	*x = AwaitCommitsRequest{}
-	mi := &file_gateway_proto_msgTypes[13]
+	mi := &file_gateway_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1017,7 +1168,7 @@ func (x *AwaitCommitsRequest) String() string {
 func (*AwaitCommitsRequest) ProtoMessage() {}
 
 func (x *AwaitCommitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_proto_msgTypes[13]
+	mi := &file_gateway_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1030,7 +1181,7 @@ func (x *AwaitCommitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitCommitsRequest.ProtoReflect.Descriptor instead.
 func (*AwaitCommitsRequest) Descriptor() ([]byte, []int) {
-	return file_gateway_proto_rawDescGZIP(), []int{13}
+	return file_gateway_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AwaitCommitsRequest) GetApplied() bool {
@@ -1062,7 +1213,7 @@ type AwaitCommitsReply struct {
 
 func (x *AwaitCommitsReply) Reset() {
 	*x = AwaitCommitsReply{}
-	mi := &file_gateway_proto_msgTypes[14]
+	mi := &file_gateway_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1074,7 +1225,7 @@ func (x *AwaitCommitsReply) String() string {
 func (*AwaitCommitsReply) ProtoMessage() {}
 
 func (x *AwaitCommitsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_proto_msgTypes[14]
+	mi := &file_gateway_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1087,7 +1238,7 @@ func (x *AwaitCommitsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitCommitsReply.ProtoReflect.Descriptor instead.
 func (*AwaitCommitsReply) Descriptor() ([]byte, []int) {
-	return file_gateway_proto_rawDescGZIP(), []int{14}
+	return file_gateway_proto_rawDescGZIP(), []int{15}
 }
 
 type UnansweredRequest struct {
@@ -1100,7 +1251,7 @@ type UnansweredRequest struct {
 
 func (x *UnansweredRequest) Reset() {
 	*x = UnansweredRequest{}
-	mi := &file_gateway_proto_msgTypes[15]
+	mi := &file_gateway_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1112,7 +1263,7 @@ func (x *UnansweredRequest) String() string {
 func (*UnansweredRequest) ProtoMessage() {}
 
 func (x *UnansweredRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_proto_msgTypes[15]
+	mi := &file_gateway_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1125,7 +1276,7 @@ func (x *UnansweredRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnansweredRequest.ProtoReflect.Descriptor instead.
 func (*UnansweredRequest) Descriptor() ([]byte, []int) {
-	return file_gateway_proto_rawDescGZIP(), []int{15}
+	return file_gateway_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *UnansweredRequest) GetProcess() uint32 {
@@ -1151,7 +1302,7 @@ type UnansweredReply struct {
 
 func (x *UnansweredReply) Reset() {
 	*x = UnansweredReply{}
-	mi := &file_gateway_proto_msgTypes[16]
+	mi := &file_gateway_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1163,7 +1314,7 @@ func (x *UnansweredReply) String() string {
 func (*UnansweredReply) ProtoMessage() {}
 
 func (x *UnansweredReply) ProtoReflect() protoreflect.Message {
-	mi := &file_gateway_proto_msgTypes[16]
+	mi := &file_gateway_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1176,7 +1327,7 @@ func (x *UnansweredReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnansweredReply.ProtoReflect.Descriptor instead.
 func (*UnansweredReply) Descriptor() ([]byte, []int) {
-	return file_gateway_proto_rawDescGZIP(), []int{16}
+	return file_gateway_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *UnansweredReply) GetTransaction() string {
@@ -1225,7 +1376,7 @@ const file_gateway_proto_rawDesc = "" +
 	"\tSTEP_PARK\x10\x04\"B\n" +
 	"\n" +
 	"MoveAnswer\x124\n" +
-	"\x04step\x18\x01 \x01(\x0e2 .quorate.sidecar.MoveNotice.StepR\x04step\"\x8c\x02\n" +
+	"\x04step\x18\x01 \x01(\x0e2 .quorate.sidecar.MoveNotice.StepR\x04step\"\xbd\x02\n" +
 	"\vOpenSession\x12L\n" +
 	"\n" +
 	"parameters\x18\x01 \x03(\v2,.quorate.sidecar.OpenSession.ParametersEntryR\n" +
@@ -1233,13 +1384,19 @@ const file_gateway_proto_rawDesc = "" +
 	"\x06writes\x18\x02 \x01(\bR\x06writes\x12\x14\n" +
 	"\x05early\x18\x03 \x01(\bR\x05early\x12\x14\n" +
 	"\x05shard\x18\x04 \x01(\tR\x05shard\x12,\n" +
-	"\x05place\x18\x05 \x01(\v2\x16.quorate.sidecar.PlaceR\x05place\x1a=\n" +
+	"\x05place\x18\x05 \x01(\v2\x16.quorate.sidecar.PlaceR\x05place\x12/\n" +
+	"\x06client\x18\x06 \x01(\v2\x17.quorate.sidecar.ClientR\x06client\x1a=\n" +
 	"\x0fParametersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"5\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"r\n" +
+	"\x06Client\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x10\n" +
+	"\x03tls\x18\x02 \x01(\bR\x03tls\x12\"\n" +
+	"\fcertificates\x18\x03 \x03(\fR\fcertificates\x12\x18\n" +
+	"\agateway\x18\x04 \x01(\tR\agateway\"5\n" +
 	"\x05Place\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\tR\x05shard\x12\x16\n" +
-	"\x06schema\x18\x02 \x01(\tR\x06schema\"|\n" +
+	"\x06schema\x18\x02 \x01(\tR\x06schema\"\xfb\x01\n" +
 	"\bVerifier\x12\x12\n" +
 	"\x04salt\x18\x01 \x01(\fR\x04salt\x12\x1e\n" +
 	"\n" +
@@ -1248,10 +1405,17 @@ const file_gateway_proto_rawDesc = "" +
 	"\n" +
 	"stored_key\x18\x03 \x01(\fR\tstoredKey\x12\x1d\n" +
 	"\n" +
-	"server_key\x18\x04 \x01(\fR\tserverKey\"&\n" +
+	"server_key\x18\x04 \x01(\fR\tserverKey\x128\n" +
+	"\x06demand\x18\x05 \x01(\x0e2 .quorate.sidecar.Verifier.DemandR\x06demand\"C\n" +
+	"\x06Demand\x12\x10\n" +
+	"\fDEMAND_SCRAM\x10\x00\x12\x13\n" +
+	"\x0fDEMAND_PASSWORD\x10\x01\x12\x12\n" +
+	"\x0eDEMAND_NOTHING\x10\x02\"^\n" +
 	"\x05Login\x12\x1d\n" +
 	"\n" +
-	"client_key\x18\x01 \x01(\fR\tclientKey\"\xb8\x01\n" +
+	"client_key\x18\x01 \x01(\fR\tclientKey\x12\x1a\n" +
+	"\bpassword\x18\x02 \x01(\fR\bpassword\x12\x1a\n" +
+	"\baccepted\x18\x03 \x01(\bR\baccepted\"\xb8\x01\n" +
 	"\x06Opened\x12\x1a\n" +
 	"\bgreeting\x18\x01 \x01(\fR\bgreeting\x12\x18\n" +
 	"\aprocess\x18\x02 \x01(\rR\aprocess\x12\x16\n" +
@@ -1298,57 +1462,61 @@ func file_gateway_proto_rawDescGZIP() []byte {
 	return file_gateway_proto_rawDescData
 }
 
-var file_gateway_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_gateway_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_gateway_proto_goTypes = []any{
 	(MoveNotice_Step)(0),        // 0: quorate.sidecar.MoveNotice.Step
-	(*ToServer)(nil),            // 1: quorate.sidecar.ToServer
-	(*FromServer)(nil),          // 2: quorate.sidecar.FromServer
-	(*MoveNotice)(nil),          // 3: quorate.sidecar.MoveNotice
-	(*MoveAnswer)(nil),          // 4: quorate.sidecar.MoveAnswer
-	(*OpenSession)(nil),         // 5: quorate.sidecar.OpenSession
-	(*Place)(nil),               // 6: quorate.sidecar.Place
-	(*Verifier)(nil),            // 7: quorate.sidecar.Verifier
-	(*Login)(nil),               // 8: quorate.sidecar.Login
-	(*Opened)(nil),              // 9: quorate.sidecar.Opened
-	(*CancelRequest)(nil),       // 10: quorate.sidecar.CancelRequest
-	(*CancelReply)(nil),         // 11: quorate.sidecar.CancelReply
-	(*AwaitWritesRequest)(nil),  // 12: quorate.sidecar.AwaitWritesRequest
-	(*AwaitWritesReply)(nil),    // 13: quorate.sidecar.AwaitWritesReply
-	(*AwaitCommitsRequest)(nil), // 14: quorate.sidecar.AwaitCommitsRequest
-	(*AwaitCommitsReply)(nil),   // 15: quorate.sidecar.AwaitCommitsReply
-	(*UnansweredRequest)(nil),   // 16: quorate.sidecar.UnansweredRequest
-	(*UnansweredReply)(nil),     // 17: quorate.sidecar.UnansweredReply
-	nil,                         // 18: quorate.sidecar.OpenSession.ParametersEntry
+	(Verifier_Demand)(0),        // 1: quorate.sidecar.Verifier.Demand
+	(*ToServer)(nil),            // 2: quorate.sidecar.ToServer
+	(*FromServer)(nil),          // 3: quorate.sidecar.FromServer
+	(*MoveNotice)(nil),          // 4: quorate.sidecar.MoveNotice
+	(*MoveAnswer)(nil),          // 5: quorate.sidecar.MoveAnswer
+	(*OpenSession)(nil),         // 6: quorate.sidecar.OpenSession
+	(*Client)(nil),              // 7: quorate.sidecar.Client
+	(*Place)(nil),               // 8: quorate.sidecar.Place
+	(*Verifier)(nil),            // 9: quorate.sidecar.Verifier
+	(*Login)(nil),               // 10: quorate.sidecar.Login
+	(*Opened)(nil),              // 11: quorate.sidecar.Opened
+	(*CancelRequest)(nil),       // 12: quorate.sidecar.CancelRequest
+	(*CancelReply)(nil),         // 13: quorate.sidecar.CancelReply
+	(*AwaitWritesRequest)(nil),  // 14: quorate.sidecar.AwaitWritesRequest
+	(*AwaitWritesReply)(nil),    // 15: quorate.sidecar.AwaitWritesReply
+	(*AwaitCommitsRequest)(nil), // 16: quorate.sidecar.AwaitCommitsRequest
+	(*AwaitCommitsReply)(nil),   // 17: quorate.sidecar.AwaitCommitsReply
+	(*UnansweredRequest)(nil),   // 18: quorate.sidecar.UnansweredRequest
+	(*UnansweredReply)(nil),     // 19: quorate.sidecar.UnansweredReply
+	nil,                         // 20: quorate.sidecar.OpenSession.ParametersEntry
 }
 var file_gateway_proto_depIdxs = []int32{
-	5,  // 0: quorate.sidecar.ToServer.open:type_name -> quorate.sidecar.OpenSession
-	8,  // 1: quorate.sidecar.ToServer.login:type_name -> quorate.sidecar.Login
-	4,  // 2: quorate.sidecar.ToServer.move:type_name -> quorate.sidecar.MoveAnswer
-	7,  // 3: quorate.sidecar.FromServer.verifier:type_name -> quorate.sidecar.Verifier
-	9,  // 4: quorate.sidecar.FromServer.opened:type_name -> quorate.sidecar.Opened
-	3,  // 5: quorate.sidecar.FromServer.move:type_name -> quorate.sidecar.MoveNotice
-	3,  // 6: quorate.sidecar.FromServer.advisory:type_name -> quorate.sidecar.MoveNotice
+	6,  // 0: quorate.sidecar.ToServer.open:type_name -> quorate.sidecar.OpenSession
+	10, // 1: quorate.sidecar.ToServer.login:type_name -> quorate.sidecar.Login
+	5,  // 2: quorate.sidecar.ToServer.move:type_name -> quorate.sidecar.MoveAnswer
+	9,  // 3: quorate.sidecar.FromServer.verifier:type_name -> quorate.sidecar.Verifier
+	11, // 4: quorate.sidecar.FromServer.opened:type_name -> quorate.sidecar.Opened
+	4,  // 5: quorate.sidecar.FromServer.move:type_name -> quorate.sidecar.MoveNotice
+	4,  // 6: quorate.sidecar.FromServer.advisory:type_name -> quorate.sidecar.MoveNotice
 	0,  // 7: quorate.sidecar.MoveNotice.step:type_name -> quorate.sidecar.MoveNotice.Step
 	0,  // 8: quorate.sidecar.MoveAnswer.step:type_name -> quorate.sidecar.MoveNotice.Step
-	18, // 9: quorate.sidecar.OpenSession.parameters:type_name -> quorate.sidecar.OpenSession.ParametersEntry
-	6,  // 10: quorate.sidecar.OpenSession.place:type_name -> quorate.sidecar.Place
-	6,  // 11: quorate.sidecar.Opened.place:type_name -> quorate.sidecar.Place
-	1,  // 12: quorate.sidecar.Gateway.Connect:input_type -> quorate.sidecar.ToServer
-	10, // 13: quorate.sidecar.Gateway.Cancel:input_type -> quorate.sidecar.CancelRequest
-	12, // 14: quorate.sidecar.Gateway.AwaitWrites:input_type -> quorate.sidecar.AwaitWritesRequest
-	14, // 15: quorate.sidecar.Gateway.AwaitCommits:input_type -> quorate.sidecar.AwaitCommitsRequest
-	16, // 16: quorate.sidecar.Gateway.Unanswered:input_type -> quorate.sidecar.UnansweredRequest
-	2,  // 17: quorate.sidecar.Gateway.Connect:output_type -> quorate.sidecar.FromServer
-	11, // 18: quorate.sidecar.Gateway.Cancel:output_type -> quorate.sidecar.CancelReply
-	13, // 19: quorate.sidecar.Gateway.AwaitWrites:output_type -> quorate.sidecar.AwaitWritesReply
-	15, // 20: quorate.sidecar.Gateway.AwaitCommits:output_type -> quorate.sidecar.AwaitCommitsReply
-	17, // 21: quorate.sidecar.Gateway.Unanswered:output_type -> quorate.sidecar.UnansweredReply
-	17, // [17:22] is the sub-list for method output_type
-	12, // [12:17] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	20, // 9: quorate.sidecar.OpenSession.parameters:type_name -> quorate.sidecar.OpenSession.ParametersEntry
+	8,  // 10: quorate.sidecar.OpenSession.place:type_name -> quorate.sidecar.Place
+	7,  // 11: quorate.sidecar.OpenSession.client:type_name -> quorate.sidecar.Client
+	1,  // 12: quorate.sidecar.Verifier.demand:type_name -> quorate.sidecar.Verifier.Demand
+	8,  // 13: quorate.sidecar.Opened.place:type_name -> quorate.sidecar.Place
+	2,  // 14: quorate.sidecar.Gateway.Connect:input_type -> quorate.sidecar.ToServer
+	12, // 15: quorate.sidecar.Gateway.Cancel:input_type -> quorate.sidecar.CancelRequest
+	14, // 16: quorate.sidecar.Gateway.AwaitWrites:input_type -> quorate.sidecar.AwaitWritesRequest
+	16, // 17: quorate.sidecar.Gateway.AwaitCommits:input_type -> quorate.sidecar.AwaitCommitsRequest
+	18, // 18: quorate.sidecar.Gateway.Unanswered:input_type -> quorate.sidecar.UnansweredRequest
+	3,  // 19: quorate.sidecar.Gateway.Connect:output_type -> quorate.sidecar.FromServer
+	13, // 20: quorate.sidecar.Gateway.Cancel:output_type -> quorate.sidecar.CancelReply
+	15, // 21: quorate.sidecar.Gateway.AwaitWrites:output_type -> quorate.sidecar.AwaitWritesReply
+	17, // 22: quorate.sidecar.Gateway.AwaitCommits:output_type -> quorate.sidecar.AwaitCommitsReply
+	19, // 23: quorate.sidecar.Gateway.Unanswered:output_type -> quorate.sidecar.UnansweredReply
+	19, // [19:24] is the sub-list for method output_type
+	14, // [14:19] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_gateway_proto_init() }
@@ -1375,8 +1543,8 @@ func file_gateway_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_gateway_proto_rawDesc), len(file_gateway_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   18,
+			NumEnums:      2,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -461,6 +461,7 @@ type EnrollReply struct {
 	Database      string                 `protobuf:"bytes,4,opt,name=database,proto3" json:"database,omitempty"`                                 // name of the replicated one; empty from a witness
 	Settings      []byte                 `protobuf:"bytes,5,opt,name=settings,proto3" json:"settings,omitempty"`                                 // YAML: what is not in the record, but should be the same in all regions
 	TransactionId uint64                 `protobuf:"varint,6,opt,name=transaction_id,json=transactionId,proto3" json:"transaction_id,omitempty"` // that the region's server must reach before it can lead; 0: not known
+	HbaLines      []string               `protobuf:"bytes,7,rep,name=hba_lines,json=hbaLines,proto3" json:"hba_lines,omitempty"`                 // of the answering region, that concern the clients of gateways; none unless enforce_pg_hba is on
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -537,6 +538,13 @@ func (x *EnrollReply) GetTransactionId() uint64 {
 	return 0
 }
 
+func (x *EnrollReply) GetHbaLines() []string {
+	if x != nil {
+		return x.HbaLines
+	}
+	return nil
+}
+
 var File_record_proto protoreflect.FileDescriptor
 
 const file_record_proto_rawDesc = "" +
@@ -575,14 +583,15 @@ const file_record_proto_rawDesc = "" +
 	"\rEnrollRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
-	"public_key\x18\x02 \x01(\fR\tpublicKey\"\xc0\x01\n" +
+	"public_key\x18\x02 \x01(\fR\tpublicKey\"\xdd\x01\n" +
 	"\vEnrollReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06record\x18\x02 \x01(\tR\x06record\x12 \n" +
 	"\vcertificate\x18\x03 \x01(\fR\vcertificate\x12\x1a\n" +
 	"\bdatabase\x18\x04 \x01(\tR\bdatabase\x12\x1a\n" +
 	"\bsettings\x18\x05 \x01(\fR\bsettings\x12%\n" +
-	"\x0etransaction_id\x18\x06 \x01(\x04R\rtransactionId2\xb9\x02\n" +
+	"\x0etransaction_id\x18\x06 \x01(\x04R\rtransactionId\x12\x1b\n" +
+	"\thba_lines\x18\a \x03(\tR\bhbaLines2\xb9\x02\n" +
 	"\aRecords\x12L\n" +
 	"\x04Read\x12\".quorate.sidecar.ReadRecordRequest\x1a .quorate.sidecar.ReadRecordReply\x12P\n" +
 	"\aPropose\x12%.quorate.sidecar.ProposeRecordRequest\x1a\x1e.quorate.sidecar.RecordChanges\x12F\n" +

@@ -125,13 +125,13 @@ func (h *Server) Connect(ctx context.Context, id entry.Database, p purpose.Purpo
 }
 
 // openByName is open for a name that may be that of a further database. The client has proved its password.
-func (a *localAttempt) openByName(ctx context.Context, clientKey []byte) (*session, error) {
+func (a *localAttempt) openByName(ctx context.Context, proof *routing.Proof) (*session, error) {
 	caughtUp := a.request.Writes && !a.request.Early && a.request.Shard == routing.MainShard // this region has all databases
 	for range findTries {
 		if err := a.find(ctx); err != nil {
 			return nil, err
 		}
-		b, err := a.open(ctx, clientKey)
+		b, err := a.open(ctx, proof)
 		if err != nil && !isMissing(err) {
 			return nil, err
 		}

@@ -16,6 +16,8 @@ import (
 	"quorate/sidecar/gateway/databasecommand"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/postgres/admission"
+	"quorate/sidecar/postgres/hba"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/postgres/pgwire"
 )
@@ -32,6 +34,8 @@ const (
 	// dialSilent is like openSilent, for a connection to one of the server's addresses. It is
 	// shorter, so that the next address has its turn.
 	dialSilent = 5 * time.Second
+	// newRoleWithin is how long a reader with an unknown role waits for this region to catch up.
+	newRoleWithin = time.Second
 )
 
 // tell logs why a role that exists cannot log in. Strangers can make it happen at will.
@@ -73,16 +77,32 @@ func (h *Server) begin(ctx context.Context, o routing.Request) (*localAttempt, e
 	}
 	role := o.Parameters["user"]
 	is, err := h.verify(ctx, h.db.DatabaseName(), role)
+	if err == nil && is.err == nil && !is.verifier.Exists && !o.Writes && h.catchUp(ctx) {
+		is, err = h.verify(ctx, h.db.DatabaseName(), role)
+	}
 	if err != nil && o.Writes {
 		return nil, err // only this attempt has ended; the gateway goes on looking for the leader
 	}
 	if err = cmp.Or(err, is.err); err != nil {
 		return nil, h.unanswered(ctx, err)
 	}
-	if is.why != "" {
+	a := &localAttempt{local: h, request: o, password: is.verifier, target: target}
+	if h.enforces(o.Client) {
+		if err := a.admit(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if is.why != "" && a.Demand() == routing.DemandSCRAM {
 		h.tell(role, is.why)
 	}
-	return &localAttempt{local: h, request: o, password: is.verifier, target: target}, nil
+	return a, nil
+}
+
+// catchUp reports whether the server has, within a moment, all roles that were created until now.
+func (h *Server) catchUp(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, newRoleWithin)
+	defer cancel()
+	return h.fresh(ctx, time.Now()) == nil
 }
 
 // in returns the server with a replicated database.
@@ -139,6 +159,9 @@ type localAttempt struct {
 	target   target // a further database is known only when the client has proved its password
 	begun    func() // is called when the server answers; nil: nobody waits for that
 
+	rules *admission.Rules
+	line  *hba.Line // the client's own; nil: pg_hba.conf is not enforced
+
 	slots *replicationslots.Admission // nil: the session has the server's own replication slots
 }
 
@@ -151,8 +174,8 @@ func (a *localAttempt) apart() bool {
 }
 
 // Login implements routing.Attempt.
-func (a *localAttempt) Login(ctx context.Context, clientKey []byte) (*routing.Backend, error) {
-	b, err := a.login(ctx, clientKey)
+func (a *localAttempt) Login(ctx context.Context, proof *routing.Proof) (*routing.Backend, error) {
+	b, err := a.login(ctx, proof)
 	if err != nil {
 		return nil, err
 	}
@@ -161,21 +184,31 @@ func (a *localAttempt) Login(ctx context.Context, clientKey []byte) (*routing.Ba
 
 // login opens the session. The key is checked here too: where pg_hba.conf trusts the
 // sidecar, PostgreSQL asks for no password.
-func (a *localAttempt) login(ctx context.Context, clientKey []byte) (*session, error) {
+func (a *localAttempt) login(ctx context.Context, proof *routing.Proof) (*session, error) {
 	if a.request.Writes && !a.request.Early && a.local.areMoving(a.request.Shard) {
 		return nil, routing.ErrNotLeading
 	}
-	if !a.password.Matches(clientKey) {
-		return nil, refusal.New(refusal.CodePassword, "password authentication failed for user %q", a.request.Parameters["user"])
+	open := func() (*session, error) {
+		if a.target.replicated || a.local.isLocal(a.target.name) {
+			return a.open(ctx, proof)
+		}
+		return a.openByName(ctx, proof)
 	}
-	if a.target.replicated || a.local.isLocal(a.target.name) {
-		return a.open(ctx, clientKey)
+	switch role, demand := a.request.Parameters["user"], a.Demand(); {
+	case demand == routing.DemandSCRAM && !a.password.Matches(proof.Key), demand == routing.DemandPassword && len(proof.Password) == 0:
+		return nil, refusal.New(refusal.CodePassword, "password authentication failed for user %q", role)
+	case demand == routing.DemandPassword:
+		return a.local.passwords.try(ctx, role, proof.Password, proof.Accepted, open)
 	}
-	return a.openByName(ctx, clientKey)
+	b, err := open()
+	if err == nil && a.line == nil {
+		a.rehearse(ctx)
+	}
+	return b, err
 }
 
 // open opens the session with the target, or takes one from the pool.
-func (a *localAttempt) open(ctx context.Context, clientKey []byte) (*session, error) {
+func (a *localAttempt) open(ctx context.Context, proof *routing.Proof) (*session, error) {
 	var err error
 	if a.slots, err = a.admitToSlots(ctx); err != nil {
 		return nil, err
@@ -202,19 +235,21 @@ func (a *localAttempt) open(ctx context.Context, clientKey []byte) (*session, er
 			return nil, routing.ErrNotLeading
 		}
 	}
-	addresses := a.local.db.ClientAddresses()
+	addresses := a.addresses()
 	first := int(a.local.way.Load())
 	var failed error
 	for i := range addresses {
 		at := (first + i) % len(addresses)
-		b, err := a.loginAt(ctx, addresses[at], clientKey)
+		b, err := a.loginAt(ctx, addresses[at], proof)
 		if isFull(err) && a.local.pool.Clear() > 0 {
-			b, err = a.loginAt(ctx, addresses[at], clientKey)
+			b, err = a.loginAt(ctx, addresses[at], proof)
 		}
 		if err == nil {
 			a.local.pool.lend(a, b)
 			a.tellTag(b, false)
-			a.local.way.Store(int32(at))
+			if a.Demand() == routing.DemandSCRAM {
+				a.local.way.Store(int32(at))
+			}
 			if a.request.Writes && !a.request.Early && a.local.AwaitWritable(ctx, a.request.Shard) != nil {
 				b.Close()
 				return nil, routing.ErrNotLeading // a transfer has begun meanwhile, and does not know the session
@@ -225,7 +260,7 @@ func (a *localAttempt) open(ctx context.Context, clientKey []byte) (*session, er
 		if errors.As(err, &r) && !errors.Is(err, errKeptOut) {
 			return nil, err // the server knows the client and refuses it: another address changes nothing
 		}
-		if failed == nil || r != nil {
+		if failed == nil || r != nil && (r.Raw != nil || serversCode(failed) == "") { // the server's own words say most
 			failed = err
 		}
 	}
@@ -281,14 +316,14 @@ func (h *Server) unanswered(ctx context.Context, err error) *refusal.Error {
 // errKeptOut: pg_hba.conf does not let the role in at this address, whatever it knows.
 var errKeptOut = errors.New("kept out by pg_hba.conf")
 
-func (a *localAttempt) loginAt(ctx context.Context, address pgserver.ClientAddress, clientKey []byte) (*session, error) {
+func (a *localAttempt) loginAt(ctx context.Context, address pgserver.ClientAddress, proof *routing.Proof) (*session, error) {
 	conn, err := a.local.dial(ctx, address)
 	if err != nil {
 		return nil, err
 	}
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Now()) })
-	b, err := a.handshake(conn, clientKey)
-	if err == nil && b.unasked && address.IsSocket() {
+	b, err := a.handshake(ctx, conn, address.SeenAs(conn), proof)
+	if err == nil && a.line == nil && b.unasked && address.IsSocket() {
 		if err = a.checkUnasked(ctx); err != nil {
 			b.Close()
 		}
@@ -310,7 +345,7 @@ func (a *localAttempt) loginAt(ctx context.Context, address pgserver.ClientAddre
 	}
 	if b.tag != 0 {
 		b.routines = a.local.routines(ctx, a.target.id)
-		conn = a.local.results.Watch(conn, b.tag, clientKey, &b.routines.Indifferent)
+		conn = a.local.results.Watch(conn, b.tag, proof.Key, &b.routines.Indifferent)
 	}
 	b.Conn = conn
 	guard := func(conn net.Conn) net.Conn { return a.local.earlyCommits.Watch(conn, b.Key.Process) }
@@ -365,7 +400,7 @@ func (a *localAttempt) locate(b *session) error {
 }
 
 // handshake logs in on a new connection.
-func (a *localAttempt) handshake(conn net.Conn, clientKey []byte) (*session, error) {
+func (a *localAttempt) handshake(ctx context.Context, conn net.Conn, seen hba.Client, proof *routing.Proof) (*session, error) {
 	send := func(m pgproto3.FrontendMessage) error {
 		b, err := m.Encode(nil)
 		if err == nil {
@@ -383,12 +418,17 @@ func (a *localAttempt) handshake(conn net.Conn, clientKey []byte) (*session, err
 	}
 	parameters, tag := a.tagged(parameters)
 	parameters, level := a.leveled(parameters)
+	if a.Demand() != routing.DemandSCRAM {
+		if err := a.checkOwnLine(ctx, seen, parameters); err != nil {
+			return nil, err
+		}
+	}
 	if err := send(&pgproto3.StartupMessage{ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: parameters}); err != nil {
 		return nil, err
 	}
 	b := a.local.newSession(conn, tag)
 	b.Greeting = level
-	proof := pgwire.NewSCRAMClient(clientKey, a.password.Verifier)
+	exchange := pgwire.NewSCRAMClient(proof.Key, a.password.Verifier)
 	asked := false // the server has said how it authenticates
 	for range greetingsMax {
 		kind, body, err := pgwire.ReadMessage(conn, greetingMax)
@@ -408,7 +448,12 @@ func (a *localAttempt) handshake(conn net.Conn, clientKey []byte) (*session, err
 			return nil, r
 		case 'R':
 			b.unasked, asked = !asked, true // the last such message says that the login has succeeded
-			if err := a.authenticate(body, proof, send); err != nil {
+			if a.Demand() == routing.DemandSCRAM {
+				err = a.authenticate(body, exchange, send)
+			} else {
+				err = a.authenticateOtherwise(body, b.unasked, proof, send)
+			}
+			if err != nil {
 				return nil, err
 			}
 		case 'K':
@@ -455,8 +500,21 @@ func (a *localAttempt) authenticate(body []byte, p *pgwire.SCRAMClient, send fun
 	case pgproto3.AuthTypeSASLFinal:
 		return p.Check(data)
 	default:
-		r := refusal.New(refusal.CodeNotAuthorized, "pg_hba.conf of region %s asks for a method that cannot be used through the gateway", a.local.region)
-		r.Hint = "Use scram-sha-256 for the connections that come from the sidecar."
-		return r
+		return a.noOwnLine()
 	}
+}
+
+// authenticateOtherwise is authenticate for a password that the server checks, and for a certificate. first says
+// that the server has made no request before. A password counts only if the server has asked for it.
+func (a *localAttempt) authenticateOtherwise(body []byte, first bool, proof *routing.Proof, send func(pgproto3.FrontendMessage) error) error {
+	if len(body) < 4 {
+		return pgwire.ErrMalformed
+	}
+	switch kind, due := binary.BigEndian.Uint32(body), first && a.Demand() == routing.DemandPassword; {
+	case kind == pgproto3.AuthTypeCleartextPassword && due:
+		return send(&pgproto3.PasswordMessage{Password: string(proof.Password)})
+	case kind == pgproto3.AuthTypeOk && !due:
+		return nil
+	}
+	return a.noOwnLine()
 }

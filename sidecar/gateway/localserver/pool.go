@@ -65,7 +65,7 @@ func (a *localAttempt) asks() string {
 // lend notes that another client may have a new session later. One with a database that is not
 // replicated would keep that from being dropped or copied.
 func (s *Pool) lend(a *localAttempt, b *session) {
-	if s.lasting > 0 && !a.request.Early && a.slots == nil && !a.apart() {
+	if s.lasting > 0 && !a.request.Early && a.slots == nil && !a.apart() && a.Demand() == routing.DemandSCRAM {
 		one := &pooled{of: s, database: a.target.name, asked: a.asks(), greeting: bytes.Clone(b.Greeting), until: time.Now().Add(s.lasting), backend: b}
 		b.Reuse = one.leave
 	}
@@ -73,7 +73,7 @@ func (s *Pool) lend(a *localAttempt, b *session) {
 
 // take returns a session for a client that has proved its password; nil: there is none.
 func (s *Pool) take(a *localAttempt) *session {
-	if s.lasting == 0 || a.request.Early || a.slots != nil {
+	if s.lasting == 0 || a.request.Early || a.slots != nil || a.Demand() != routing.DemandSCRAM {
 		return nil
 	}
 	for asked := a.asks(); ; {

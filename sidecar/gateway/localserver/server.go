@@ -48,6 +48,7 @@ type Config struct {
 // Server opens clients' sessions with this region's own server, for the gateways of all regions. It
 // implements routing.Local and shard.Clients.
 type Server struct {
+	cfg     *config.Config
 	db      *pgserver.Server // nil: a witness
 	region  string
 	secret  string // see pgserver.Server.Verifier
@@ -68,20 +69,22 @@ type Server struct {
 	databases    atomic.Pointer[Databases]                // the same
 	preparing    sync.Map                                 // has a context.CancelCauseFunc under the key of each session whose command is being prepared
 
-	clients   leaderClients
-	inDoubt   *inDoubtTransactions
-	verifiers lookup.Shared[verification]
-	contents  lookup.Shared[unreadable]
-	logins    queue
-	pool      *Pool
-	answers   atomic.Int64 // of the server during log-ins
+	clients    leaderClients
+	inDoubt    *inDoubtTransactions
+	verifiers  lookup.Shared[verification]
+	contents   lookup.Shared[unreadable]
+	logins     queue
+	passwords  passwords
+	rehearsals rehearsals
+	pool       *Pool
+	answers    atomic.Int64 // of the server during log-ins
 
 	way atomic.Int32 // of db.ClientAddresses: the one that worked last
 }
 
 // New returns a Server without sessions.
 func New(cfg Config) *Server {
-	h := &Server{db: cfg.Database, region: cfg.Region.Region, leaders: cfg.Leaders, prober: cfg.Prober, log: cfg.Logger,
+	h := &Server{cfg: cfg.Region, db: cfg.Database, region: cfg.Region.Region, leaders: cfg.Leaders, prober: cfg.Prober, log: cfg.Logger,
 		cancelClient: cfg.CancelClient, fresh: cfg.Fresh, routines: cfg.Routines, earlyCommits: earlycommit.New(cfg.Region.DataDir, cfg.Registry, cfg.Logger),
 		clients: leaderClients{all: map[*leaderClient]bool{}, moving: map[string]*moving{}},
 		inDoubt: newInDoubtTransactions(), logins: make(queue, loginsMax), pool: cfg.Pool}

@@ -38,7 +38,8 @@ func (s *service) Connect(stream sidecarpb.Gateway_ConnectServer) error {
 	if open == nil {
 		return status.Error(codes.InvalidArgument, "the first message must open a session")
 	}
-	o := routing.Request{Parameters: make(map[string]string, len(open.Parameters)), Writes: open.Writes, Early: open.Early, Shard: cmp.Or(open.Shard, routing.MainShard), Place: routing.DecodePlace(open.Place)}
+	o := routing.Request{Parameters: make(map[string]string, len(open.Parameters)), Writes: open.Writes, Early: open.Early, Shard: cmp.Or(open.Shard, routing.MainShard), Place: routing.DecodePlace(open.Place),
+		Client: routing.DecodeClient(open.Client)}
 	for name, value := range open.Parameters {
 		o.Parameters[name] = string(value)
 	}
@@ -50,7 +51,7 @@ func (s *service) Connect(stream sidecarpb.Gateway_ConnectServer) error {
 	defer a.Close()
 	v := a.Verifier()
 	err = stream.Send(&sidecarpb.FromServer{Part: &sidecarpb.FromServer_Verifier{Verifier: &sidecarpb.Verifier{
-		Salt: v.Salt, Iterations: uint32(v.Iterations), StoredKey: v.StoredKey, ServerKey: v.ServerKey}}})
+		Salt: v.Salt, Iterations: uint32(v.Iterations), StoredKey: v.StoredKey, ServerKey: v.ServerKey, Demand: a.Demand()}}})
 	if err != nil {
 		return err
 	}
@@ -58,7 +59,8 @@ func (s *service) Connect(stream sidecarpb.Gateway_ConnectServer) error {
 	if err != nil {
 		return err
 	}
-	b, err := a.login(ctx, second.GetLogin().GetClientKey())
+	given := second.GetLogin()
+	b, err := a.login(ctx, &routing.Proof{Key: given.GetClientKey(), Password: given.GetPassword(), Accepted: given.GetAccepted()})
 	if err != nil {
 		return refuseStream(stream, err)
 	}

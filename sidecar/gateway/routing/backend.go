@@ -27,14 +27,16 @@ type Request struct {
 	Early      bool              // the region does not lead yet, but will soon
 	Shard      string            // whose leader that is
 	Place      Place             // where the session belongs, as far as known
+	Client     Client
 }
 
 // Attempt is a log-in at a region's server, of which the client has yet to prove that it
 // knows the password.
 type Attempt interface {
+	Demand() Demand
 	Verifier() pgwire.Verifier
 	// Login opens the session. The attempt is then used up.
-	Login(ctx context.Context, clientKey []byte) (*Backend, error)
+	Login(ctx context.Context, proof *Proof) (*Backend, error)
 	Close()
 }
 

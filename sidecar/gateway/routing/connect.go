@@ -10,18 +10,18 @@ import (
 
 // Connect opens the server session of an authenticated client. It uses up the attempt, and tries another
 // region if the session turns out to belong there.
-func (r *Router) Connect(ctx context.Context, o *Request, a Attempt, leader Leadership, clientKey []byte) (b *Backend, _ Leadership, err error) {
+func (r *Router) Connect(ctx context.Context, o *Request, a Attempt, leader Leadership, proof *Proof) (b *Backend, _ Leadership, err error) {
 	if shard := r.expect(ctx, *o); r.ledElsewhere(shard, leader) {
 		a.Close()
 		o.Shard = shard
-		b, leader, err = r.Reconnect(ctx, *o, clientKey)
-	} else if b, err = leader.login(ctx, a, clientKey); isNoRefusal(err) {
-		b, leader, err = r.Reconnect(ctx, *o, clientKey) // the leader has changed meanwhile
+		b, leader, err = r.Reconnect(ctx, *o, proof)
+	} else if b, err = leader.login(ctx, a, proof); isNoRefusal(err) {
+		b, leader, err = r.Reconnect(ctx, *o, proof) // the leader has changed meanwhile
 	}
 	if err != nil || !o.Writes {
 		return b, leader, err
 	}
-	return r.locate(ctx, *o, b, leader, clientKey)
+	return r.locate(ctx, *o, b, leader, proof)
 }
 
 // isNoRefusal reports whether a log-in failed for another reason than what the client is or
@@ -33,7 +33,7 @@ func isNoRefusal(err error) bool {
 
 // locate continues a new session in the region that leads its shard, which is known when
 // the server has been asked.
-func (r *Router) locate(ctx context.Context, o Request, b *Backend, leader Leadership, clientKey []byte) (*Backend, Leadership, error) {
+func (r *Router) locate(ctx context.Context, o Request, b *Backend, leader Leadership, proof *Proof) (*Backend, Leadership, error) {
 	if b.Place == (Place{}) {
 		b.Place = o.Place // an older sidecar has not said it
 	}
@@ -50,16 +50,16 @@ func (r *Router) locate(ctx context.Context, o Request, b *Backend, leader Leade
 	}
 	b.Close()
 	o.Shard, o.Place = shard, b.Place
-	return r.Reconnect(ctx, o, clientKey)
+	return r.Reconnect(ctx, o, proof)
 }
 
 // Reconnect opens the session of a client that has proved its password, which is the same in
 // every region.
-func (r *Router) Reconnect(ctx context.Context, o Request, clientKey []byte) (b *Backend, leader Leadership, err error) {
+func (r *Router) Reconnect(ctx context.Context, o Request, proof *Proof) (b *Backend, leader Leadership, err error) {
 	for begun := time.Now(); ; {
 		var a Attempt
 		if a, leader, err = r.Route(ctx, o); err == nil {
-			b, err = leader.login(ctx, a, clientKey)
+			b, err = leader.login(ctx, a, proof)
 		}
 		if !isNoRefusal(err) {
 			return b, leader, err
@@ -77,13 +77,13 @@ func (r *Router) Reconnect(ctx context.Context, o Request, clientKey []byte) (b 
 
 // login opens a session with the region that leads, while it does. Of a session that only reads
 // the leadership has no end.
-func (l Leadership) login(ctx context.Context, a Attempt, clientKey []byte) (*Backend, error) {
+func (l Leadership) login(ctx context.Context, a Attempt, proof *Proof) (*Backend, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if l.Ctx != nil {
 		defer context.AfterFunc(l.Ctx, cancel)()
 	}
-	return a.Login(ctx, clientKey)
+	return a.Login(ctx, proof)
 }
 
 // expectWithin bounds how long a login waits for this region's server, which may hang, if the

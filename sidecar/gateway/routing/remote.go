@@ -33,7 +33,7 @@ func (r *Router) beginRemoteLogin(ctx, life context.Context, region string, o Re
 		for name, value := range o.Parameters {
 			parameters[name] = []byte(value)
 		}
-		err = a.stream.Send(&sidecarpb.ToServer{Part: &sidecarpb.ToServer_Open{Open: &sidecarpb.OpenSession{Parameters: parameters, Writes: o.Writes, Early: o.Early, Shard: o.Shard, Place: o.Place.Encode()}}})
+		err = a.stream.Send(&sidecarpb.ToServer{Part: &sidecarpb.ToServer_Open{Open: &sidecarpb.OpenSession{Parameters: parameters, Writes: o.Writes, Early: o.Early, Shard: o.Shard, Place: o.Place.Encode(), Client: o.Client.encode()}}})
 	}
 	var answer *sidecarpb.FromServer
 	if err == nil || errors.Is(err, io.EOF) { // the reason is for Recv to tell
@@ -58,6 +58,7 @@ func (r *Router) beginRemoteLogin(ctx, life context.Context, region string, o Re
 		cancel()
 		return nil, err
 	}
+	a.demand = v.Demand
 	a.password = pgwire.Verifier{Salt: v.Salt, Iterations: int(v.Iterations), StoredKey: v.StoredKey, ServerKey: v.ServerKey}
 	return a, nil
 }
@@ -66,16 +67,22 @@ type remoteAttempt struct {
 	region   string
 	stream   sessionStream
 	cancel   context.CancelFunc
+	demand   Demand
 	password pgwire.Verifier
 }
 
+func (a *remoteAttempt) Demand() Demand            { return a.demand }
 func (a *remoteAttempt) Verifier() pgwire.Verifier { return a.password }
 func (a *remoteAttempt) Close()                    { a.cancel() }
 
-func (a *remoteAttempt) Login(ctx context.Context, clientKey []byte) (*Backend, error) {
+func (a *remoteAttempt) Login(ctx context.Context, proof *Proof) (*Backend, error) {
 	stop := context.AfterFunc(ctx, a.cancel)
 	defer stop()
-	_ = a.stream.Send(&sidecarpb.ToServer{Part: &sidecarpb.ToServer_Login{Login: &sidecarpb.Login{ClientKey: clientKey}}}) // Recv tells why it failed
+	login := &sidecarpb.Login{ClientKey: proof.Key, Accepted: proof.Accepted}
+	if a.demand == DemandPassword {
+		login.Password = proof.Password
+	}
+	_ = a.stream.Send(&sidecarpb.ToServer{Part: &sidecarpb.ToServer_Login{Login: login}}) // Recv tells why it failed
 	answer, err := a.stream.Recv()
 	switch {
 	case err != nil:

@@ -56,6 +56,11 @@ type Config struct {
 	// wait while one of these regions is down. Empty: remote_apply has the effect of
 	// on. Must be the same in every region.
 	RemoteApplyRegions []string `yaml:"remote_apply_regions,omitempty"`
+	// EnforcePgHBA is whether a client of a gateway is admitted by [its own line of
+	// pg_hba.conf](../guides/security.md#pg_hbaconf). If false, only the line for the sidecar's address
+	// counts, and logins that their own line would refuse are logged. quorate init turns it on if
+	// a line admits another machine. Must be the same in every region.
+	EnforcePgHBA bool `yaml:"enforce_pg_hba,omitempty"`
 	// PeerCompression is whether entries are compressed on their way to the other
 	// regions: on, off, or auto, which is on unless the other region is on this machine.
 	// It needs tls.
@@ -143,8 +148,8 @@ type Listen struct {
 	// load balancers and Prometheus if listen.admin requires certificates. Empty: none.
 	Probes string `yaml:"probes,omitempty"`
 	// Postgres is an address for applications, with PostgreSQL's protocol: its sessions
-	// reach the database of the region that leads. Roles need a SCRAM-SHA-256 password.
-	// Empty: none.
+	// reach the database of the region that leads. Roles need a [password or a
+	// certificate](../guides/security.md#the-ports-for-applications). Empty: none.
 	Postgres string `yaml:"postgres,omitempty"`
 	// PostgresRead is the same for reading: its sessions reach this region's database.
 	// Empty: none.

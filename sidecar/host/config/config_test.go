@@ -70,7 +70,7 @@ func TestEverySetting(t *testing.T) {
 			{Name: "d", Peer: "h4:1", Kind: KindVoter, NATSRoute: "h4:2"},
 			{Name: "e", Peer: "h5:1", Kind: KindLearner, NATSRoute: "h5:2"},
 		},
-		ClusterRecord: true, PreferredLeader: "a", LeaderHandBack: true, DurabilityRegions: 1, RemoteApplyRegions: []string{"a", "e"}, PeerCompression: CompressionOn,
+		ClusterRecord: true, EnforcePgHBA: true, PreferredLeader: "a", LeaderHandBack: true, DurabilityRegions: 1, RemoteApplyRegions: []string{"a", "e"}, PeerCompression: CompressionOn,
 		StallTimeout: time.Minute,
 		Gateway:      Gateway{SessionsMax: 300, SessionsPerAddressMax: 20, ProxyProtocolFrom: []string{"10.0.0.9", "fd00::/64"}, ReuseSessions: 30 * time.Second, KeepSessions: KeepOff, FailoverError: FailoverSerialization},
 		Consensus: Consensus{HeartbeatInterval: 50 * time.Millisecond, ElectionTimeoutMin: 700 * time.Millisecond, ElectionRoundTrips: 5, LeaseDuration: 900 * time.Millisecond,

@@ -28,6 +28,7 @@ type Settings struct {
 	LeaderHandBack     bool      `yaml:"leader_hand_back"`
 	DurabilityRegions  int       `yaml:"durability_regions"`
 	RemoteApplyRegions []string  `yaml:"remote_apply_regions,omitempty"`
+	EnforcePgHBA       bool      `yaml:"enforce_pg_hba,omitempty"` // older sidecars cannot read a record that has the key
 	Consensus          Consensus `yaml:"consensus"`
 }
 
@@ -221,12 +222,12 @@ func (r *Record) Without(lost ...string) *Record {
 // Shared returns the settings that all regions share.
 func (c *Config) Shared() Settings {
 	return Settings{PreferredLeader: c.PreferredLeader, LeaderHandBack: c.LeaderHandBack, DurabilityRegions: c.DurabilityRegions,
-		RemoteApplyRegions: c.RemoteApplyRegions, Consensus: c.Consensus}
+		RemoteApplyRegions: c.RemoteApplyRegions, EnforcePgHBA: c.EnforcePgHBA, Consensus: c.Consensus}
 }
 
 func (c *Config) setShared(s Settings) {
 	c.PreferredLeader, c.LeaderHandBack, c.DurabilityRegions = s.PreferredLeader, s.LeaderHandBack, s.DurabilityRegions
-	c.RemoteApplyRegions, c.Consensus = s.RemoteApplyRegions, s.Consensus
+	c.RemoteApplyRegions, c.EnforcePgHBA, c.Consensus = s.RemoteApplyRegions, s.EnforcePgHBA, s.Consensus
 }
 
 // CheckRecord returns all faults that a file would have with the regions and settings of a record.

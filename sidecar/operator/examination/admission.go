@@ -13,6 +13,6 @@ import (
 // logins reports where the gateway admits other clients than the server does.
 func (e *examination) logins(db *pgserver.Server, cfg *config.Config) serverCheck {
 	return serverCheck{"the logins through the gateway", func(ctx context.Context, conn *pgx.Conn) error {
-		return e.addProblems(db.AdmissionProblems(ctx, conn, admission.Setup{Exposed: cfg.GatewayIsExposed()}))
+		return e.addProblems(db.AdmissionProblems(ctx, conn, admission.Setup{Enforced: cfg.Current().EnforcePgHBA, Exposed: cfg.GatewayIsExposed()}))
 	}}
 }

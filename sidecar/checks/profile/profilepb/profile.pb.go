@@ -208,6 +208,7 @@ type Profile struct {
 	SidecarRole   string                 `protobuf:"bytes,8,opt,name=sidecar_role,json=sidecarRole,proto3" json:"sidecar_role,omitempty"`                                                      // as which the sidecar logs in
 	Collations    map[string]string      `protobuf:"bytes,9,rep,name=collations,proto3" json:"collations,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // the library's version of each one that an index uses
 	Intended      []string               `protobuf:"bytes,10,rep,name=intended,proto3" json:"intended,omitempty"`                                                                              // postgres.intended_differences
+	AdmitsOthers  *bool                  `protobuf:"varint,11,opt,name=admits_others,json=admitsOthers,proto3,oneof" json:"admits_others,omitempty"`                                           // the pg_hba.conf in force admits another machine; older sidecars do not say
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -310,6 +311,13 @@ func (x *Profile) GetIntended() []string {
 		return x.Intended
 	}
 	return nil
+}
+
+func (x *Profile) GetAdmitsOthers() bool {
+	if x != nil && x.AdmitsOthers != nil {
+		return *x.AdmitsOthers
+	}
+	return false
 }
 
 // Setting has the value with which a session begins if no role, database or client gives another one.
@@ -518,7 +526,7 @@ const file_profile_proto_rawDesc = "" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x12\n" +
 	"\x04hint\x18\x03 \x01(\tR\x04hint\"\x0e\n" +
-	"\fWatchRequest\"\xeb\x03\n" +
+	"\fWatchRequest\"\xa7\x04\n" +
 	"\aProfile\x12\x14\n" +
 	"\x05major\x18\x01 \x01(\rR\x05major\x124\n" +
 	"\bsettings\x18\x02 \x03(\v2\x18.quorate.profile.SettingR\bsettings\x12!\n" +
@@ -532,10 +540,12 @@ const file_profile_proto_rawDesc = "" +
 	"collations\x18\t \x03(\v2(.quorate.profile.Profile.CollationsEntryR\n" +
 	"collations\x12\x1a\n" +
 	"\bintended\x18\n" +
-	" \x03(\tR\bintended\x1a=\n" +
+	" \x03(\tR\bintended\x12(\n" +
+	"\radmits_others\x18\v \x01(\bH\x00R\fadmitsOthers\x88\x01\x01\x1a=\n" +
 	"\x0fCollationsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8f\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x10\n" +
+	"\x0e_admits_others\"\x8f\x01\n" +
 	"\aSetting\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12\x1d\n" +
@@ -599,6 +609,7 @@ func file_profile_proto_init() {
 	if File_profile_proto != nil {
 		return
 	}
+	file_profile_proto_msgTypes[3].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -1,0 +1,92 @@
+package localserver
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"maps"
+	"sync"
+	"time"
+
+	"quorate/sidecar/gateway/refusal"
+)
+
+const (
+	// acceptedFor is how long after a success the sessions with the same password move side by side.
+	acceptedFor = 2 * time.Second
+	// refusedFor is how long a refusal is remembered. Every move ends sooner.
+	refusedFor = 10 * time.Minute
+)
+
+// passwords keeps the sessions that move here from locking an account. If a password was changed since they logged
+// in, a directory would count a failure for each of them. So one goes first, and the others share its refusal.
+type passwords struct {
+	mu     sync.Mutex
+	secret []byte
+	trials map[[sha256.Size]byte]*trial // by a digest of role and password
+}
+
+// trial is what is known of one password of a role. passwords.mu guards all but turn.
+type trial struct {
+	turn    chan struct{} // holds a token while a session tries the password alone
+	users   int
+	at      time.Time // of the last answer
+	refused error     // that answer; nil: the server has accepted the password
+}
+
+// try opens a session by login. moves says that the session has been open elsewhere, and that no client has just typed the password.
+func (p *passwords) try(ctx context.Context, role string, password []byte, moves bool, login func() (*session, error)) (*session, error) {
+	t, done := p.trialOf(role, password, moves)
+	defer done()
+	if moves {
+		select {
+		case t.turn <- struct{}{}:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+		pass := sync.OnceFunc(func() { <-t.turn })
+		defer pass()
+		p.mu.Lock()
+		refused, age := t.refused, time.Since(t.at)
+		p.mu.Unlock()
+		if refused != nil && age < refusedFor {
+			return nil, refused
+		}
+		if age < acceptedFor {
+			pass()
+		}
+	}
+	b, err := login()
+	if code := serversCode(err); err == nil || moves && (code == refusal.CodePassword || code == refusal.CodeNotAuthorized) {
+		p.mu.Lock()
+		t.at, t.refused = time.Now(), err
+		p.mu.Unlock()
+	}
+	return b, err
+}
+
+// trialOf keeps a new trial only for a session that moves, so that strangers cannot fill the memory.
+func (p *passwords) trialOf(role string, password []byte, keep bool) (_ *trial, done func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.trials == nil {
+		p.secret, p.trials = []byte(rand.Text()), map[[sha256.Size]byte]*trial{}
+	}
+	mac := hmac.New(sha256.New, p.secret)
+	mac.Write(append([]byte(role+"\x00"), password...))
+	key := [sha256.Size]byte(mac.Sum(nil))
+	t := p.trials[key]
+	if t == nil {
+		if t = (&trial{turn: make(chan struct{}, 1)}); keep {
+			maps.DeleteFunc(p.trials, func(_ [sha256.Size]byte, old *trial) bool { return old.users == 0 && time.Since(old.at) > refusedFor })
+			p.trials[key] = t
+		}
+	}
+	t.users++
+	return t, func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		t.users--
+	}
+}
