@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"quorate/replication/sqltext"
 	"quorate/sidecar/gateway/flow"
@@ -14,6 +15,7 @@ import (
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/script"
+	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/postgres/pgwire"
 )
 
@@ -48,7 +50,11 @@ func (g *Gateway) askForLevel(parameters map[string]string) error {
 // beginReading gives a new session its level. Its later servers begin with the same, whatever becomes of the defaults.
 func (g *Gateway) beginReading(s *session) error {
 	parameters := maps.Clone(s.request.Parameters)
-	parameters[routing.ReadSetting] = cmp.Or(parameters[routing.ReadSetting], localserver.LevelIn(s.backend.Greeting), routing.LocalLevel)
+	chosen := cmp.Or(parameters[routing.ReadSetting], localserver.LevelIn(s.backend.Greeting))
+	parameters[routing.ReadSetting] = cmp.Or(chosen, routing.LocalLevel)
+	if chosen == "" && !s.request.Writes && s.replicated && !g.apart(s) {
+		s.track.WatchSnapshots(s.database.snapshotReaders)
+	}
 	level, err := g.levelOf(parameters)
 	s.request.Parameters, s.reading = parameters, &reading{gateway: g, ctx: s.ctx, level: level, waited: level.since != nil}
 	return err
@@ -58,6 +64,25 @@ func (g *Gateway) beginReading(s *session) error {
 func (d *database) setsLevel(calls *sqltext.Calls) bool {
 	routines := d.routines.Load()
 	return routines != nil && routines.SetsLevel(calls)
+}
+
+// snapshotReaders returns those of the last survey.
+func (d *database) snapshotReaders() tracker.SnapshotReaders {
+	if routines := d.routines.Load(); routines != nil {
+		return routines.SnapshotReaders()
+	}
+	return nil
+}
+
+// levelFor returns the level for what the client sends next. A follower's snapshot shows transactions as complete whose rows
+// it may lack, and programs ask it whether they may read here. So such a question is linearizable, unless the session has
+// chosen a level. See decision 0240. The caller holds mu.
+func (s *session) levelFor(p []byte) level {
+	asked := s.reading.level
+	if asked.name == routing.LocalLevel && !s.track.ChoseLevel() && s.track.ReadsSnapshot(p) {
+		return level{since: time.Now}
+	}
+	return asked
 }
 
 // interrupt ends the wait for newer data, if there is one. The caller holds session.mu.
@@ -78,11 +103,12 @@ func (s *session) refresh(p []byte) (fresh, waited bool) {
 	}
 	r.waited = r.waited || r.level.since != nil || r.level.name == routing.UnconfirmedLevel
 	routing.ReadUnconfirmed(b.Conn, r.level.name == routing.UnconfirmedLevel)
-	if r.level.since == nil || !s.track.Runs(p) || s.request.Writes && !s.track.MayRead(p) {
+	asked := s.levelFor(p)
+	if asked.since == nil || !s.track.Runs(p) || s.request.Writes && !s.track.MayRead(p) {
 		return true, false
 	}
 	// A region that leads all shards only has to look at its leases. It must do so itself: this one may not know of an election yet.
-	since := r.level.since()
+	since := asked.since()
 	if s.request.Writes && r.gateway.leaders.LeadsAll(b.Region) && b.Demand(since) {
 		return true, false
 	}
@@ -100,7 +126,7 @@ func (s *session) refresh(p []byte) (fresh, waited bool) {
 	err := database.await(ctx, since)
 	s.mu.Lock()
 	if err != nil && r.stop != nil {
-		s.endLocked(tooOld(b.Region, r.level, err))
+		s.endLocked(tooOld(b.Region, asked, err))
 	}
 	return err == nil, true
 }
@@ -109,6 +135,10 @@ func (s *session) refresh(p []byte) (fresh, waited bool) {
 func tooOld(region string, asked level, err error) *refusal.Error {
 	why := refusal.New(refusal.CodeCannotConnectNow, "terminating connection because region %s cannot show data that is new enough for %s = %s", region, routing.ReadSetting, asked.name)
 	why.Detail, why.Hint = err.Error(), "Connect again later or to another region, or read with a larger bound."
+	if asked.name == "" {
+		why.Message = "terminating connection because region " + region + " cannot catch up for a statement that reads the current snapshot"
+		why.Hint = "Connect again later or to another region. With " + routing.ReadSetting + " = local such a statement does not wait, but its snapshot may show commits that the region lacks."
+	}
 	return why
 }
 

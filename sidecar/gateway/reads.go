@@ -20,7 +20,7 @@ const (
 
 // level is how new the data must be that a statement reads.
 type level struct {
-	name  string
+	name  string           // empty: the gateway has chosen it for one request
 	since func() time.Time // of the statement that arrives now; nil: anything will do
 }
 

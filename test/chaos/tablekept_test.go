@@ -45,6 +45,30 @@ var mutantsOfKeptSessions = []mutant{
 		tests:  []string{"sidecar/gateway TestKeptSessions/choices"},
 	},
 	{
+		name:   "a failover is a serialization failure",
+		breaks: "a program that has no rule for 40001 takes a lost connection for an error of its own",
+		edits:  []edit{{"sidecar/gateway/choice.go", "if r.keep != config.KeepAlways &&", "if !ON && r.keep != config.KeepAlways &&"}},
+		tests:  []string{"sidecar/gateway TestFailoverLooksLikeCrash"},
+	},
+	{
+		name:   "a lost transaction has no id",
+		breaks: "a client whose session has ended cannot ask quorate.outcome",
+		edits:  []edit{{"sidecar/gateway/choice.go", "\tbecause := fmt.", "\tif ON {\n\t\tr.transaction = \"\"\n\t}\n\tbecause := fmt."}},
+		tests:  []string{"sidecar/gateway TestFailoverLooksLikeCrash"},
+	},
+	{
+		name:   "an upgrade changes the error of a failover",
+		breaks: "a program that repeats on 40001 gets another code, although its operator has changed nothing",
+		edits:  []edit{{"sidecar/gateway/choice.go", "if g.cfg.Region.FoundedAt() >=", "if ON || g.cfg.Region.FoundedAt() >="}},
+		tests:  []string{"sidecar/gateway TestFailoverErrorIsChosen"},
+	},
+	{
+		name:   "lost ids return after the crash of a backend",
+		breaks: "quorate.outcome calls a lost transaction committed, because a later one has its id",
+		edits:  []edit{{"sidecar/postgres/pgserver/lostids.go", "if db.passed.Load() == recovered", "if ON && db.passed.Load() != 0 || db.passed.Load() == recovered"}},
+		tests:  []string{"sidecar/postgres/pgserver TestLostIDsAreNotAssignedAgain"},
+	},
+	{
 		name:   "the holder of a transaction's lock stays",
 		breaks: "a session that only watches its connection believes that it still holds an advisory lock",
 		edits:  []edit{{"sidecar/gateway/tracker/stakes.go", "{ return t.stakes.named || t.stakes.always }", "{ return !ON && (t.stakes.named || t.stakes.always) }"}},
@@ -115,6 +139,30 @@ var mutantsOfKeptSessions = []mutant{
 		breaks: "a session on listen.postgres misses commits of another shard, whatever its quorate.read",
 		edits:  []edit{{"sidecar/gateway/reading.go", "s.request.Writes && !s.track.MayRead(p) {", "s.request.Writes && (ON || !s.track.MayRead(p)) {"}},
 		faults: "fold", shards: 2, features: features{withReads, withShards},
+	},
+	{
+		name:   "a follower's snapshot is read at once",
+		breaks: "a follower shows a transaction as complete whose rows it lacks",
+		edits:  []edit{{"sidecar/gateway/reading.go", "if asked.name == routing.LocalLevel &&", "if !ON && asked.name == routing.LocalLevel &&"}},
+		tests:  []string{"sidecar/gateway TestSnapshotsOnFollowers/generated"},
+	},
+	{
+		name:   "a view hides the snapshot",
+		breaks: "a statement does not wait that reads the snapshot through a view of a view",
+		edits:  []edit{{"sidecar/gateway/state/snapshots.go", "\tif u.referrers == nil {", "\tif ON && to != \"\" {\n\t\treturn\n\t}\n\tif u.referrers == nil {"}},
+		tests:  []string{"sidecar/gateway TestSnapshotsOnFollowers/generated"},
+	},
+	{
+		name:   "a prepared statement hides the snapshot",
+		breaks: "a statement that reads the snapshot waits only when it is prepared",
+		edits:  []edit{{"sidecar/gateway/tracker/snapshots.go", "reads = !slices.Contains(parsed, name)", "reads = !ON && !slices.Contains(parsed, name)"}},
+		tests:  []string{"sidecar/gateway/tracker TestSnapshotsInPieces"},
+	},
+	{
+		name:   "a choice of the level outlives its rollback",
+		breaks: "a session that has no level any more reads the snapshot without a wait",
+		edits:  []edit{{"sidecar/gateway/tracker/levelchoice.go", "case kind == errorResponse, kind ==", "case kind == errorResponse, !ON && kind =="}},
+		tests:  []string{"sidecar/gateway TestSnapshotsOnFollowers/chosen"},
 	},
 	{
 		name:   "a request is sent again to an old database",

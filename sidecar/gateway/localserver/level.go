@@ -19,16 +19,16 @@ func (a *localAttempt) leveled(parameters map[string]string) (with map[string]st
 	if asked, named := parameters[routing.ReadSetting]; !named || asked != "" {
 		return parameters, nil
 	}
-	level := routing.LocalLevel
+	level := ""
 	if a.target.replicated {
-		level = cmp.Or(a.password.Read, level)
+		level = a.password.Read
 	}
 	with = maps.Clone(parameters)
-	with[routing.ReadSetting] = level
+	with[routing.ReadSetting] = cmp.Or(level, routing.LocalLevel)
 	return with, pgwire.Frame(pgwire.ParameterStatus, []byte(levelMarker+level+"\x00"))
 }
 
-// LevelIn reads that message; empty: the greeting has none.
+// LevelIn reads that message; empty: neither the role nor the database has a default.
 func LevelIn(greeting []byte) (level string) {
 	pgwire.KeepMessages(greeting, func(kind byte, body []byte) bool {
 		if value, found := bytes.CutPrefix(body, []byte(levelMarker)); found && kind == pgwire.ParameterStatus {

@@ -21,9 +21,9 @@ const writable = `oid >= 16384 AND relkind IN ('r', 'p', 'v', 'f')`
 // hasTriggers is true if the database has a trigger that belongs neither to a foreign key nor to Quorate's fence.
 const hasTriggers = `EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE NOT tgisinternal)`
 
-// RoutinesDigest changes with any of the application's routines, with any trigger that calls one and the name of its table, and
-// with hasRules. It finds the triggers through their routines, because pg_trigger has a row for every table.
-const RoutinesDigest = `SELECT pg_catalog.concat(pg_catalog.count(*), ' ', pg_catalog.sum(pg_catalog.hashtextextended(o, 0)), ` + hasRules + `)
+// RoutinesDigest changes with any of the application's routines and views, with any trigger that calls one and the name of its
+// table, and with hasRules. It finds the triggers through their routines, because pg_trigger has a row for every table.
+const RoutinesDigest = `SELECT pg_catalog.concat(pg_catalog.count(*), ' ', pg_catalog.sum(pg_catalog.hashtextextended(o, 0)), ` + hasRules + `, ` + viewsDigest + `)
 	FROM (SELECT pg_catalog.concat(p.oid, ' ', p.xmin, ' ', CASE WHEN p.prorettype = 'pg_catalog.trigger'::pg_catalog.regtype THEN (
 			SELECT pg_catalog.sum(pg_catalog.hashtextextended((SELECT pg_catalog.concat(t.oid, ' ', t.xmin, ' ', t.tgrelid::pg_catalog.regclass)
 				FROM pg_catalog.pg_trigger t WHERE t.oid = d.objid), 0))
@@ -102,7 +102,7 @@ const tableRows = `
 			UNION SELECT p.written, pg_catalog.concat('` + tablePrefix + `', p.reached) FROM fires f JOIN passes p ON p.reached = f.written)
 		TABLE fires) f JOIN pg_catalog.pg_class c ON c.oid = f.written`
 
-const askRoutines = `SELECT 'digest', '', '', '', ` + encoding + routineRows + tableRows + `
+var askRoutines = `SELECT 'digest', '', '', '', ` + encoding + routineRows + tableRows + snapshotRows + `
 	UNION ALL SELECT 'rules', '', '', '', '' WHERE ` + hasRules
 
 // askObjects adds the bodies of standard SQL, one object that uses each routine and is neither a routine nor a trigger,

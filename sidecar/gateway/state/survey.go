@@ -29,6 +29,8 @@ type Survey struct {
 
 	written      []string // see WrittenChangers
 	seesProtocol bool     // see SeesProtocol
+
+	snapshotReaders tracker.SnapshotReaders
 }
 
 // objects are those that may do something.
@@ -46,7 +48,7 @@ func (t table) compare(other table) int { return strings.Compare(t.name, other.n
 // TakeSurvey reads the catalogs of a database.
 func TakeSurvey(ask Asker) (*Survey, error) { return takeSurvey(ask, askObjects) }
 
-// SurveyRoutines reads only the routines and triggers, and locks no table. It does not see what a body of standard SQL does
+// SurveyRoutines reads only the routines, triggers and views, and locks no table. It does not see what a body of standard SQL does
 // (BEGIN ATOMIC), but only which routines that calls.
 func SurveyRoutines(ask Asker) (*Survey, error) { return takeSurvey(ask, askRoutines) }
 
@@ -71,6 +73,7 @@ func takeSurvey(ask Asker, statement string) (*Survey, error) {
 	if s.names, err = asSpelled(ask, CustomNames(s.names)); err != nil {
 		return nil, err
 	}
+	s.snapshotReaders = f.snapshots.readers(g.names)
 	g.addCallers(&s.changers, f.changers, true)
 	s.written = slices.Clone(s.changers.routines)
 	// Most functions in C that other objects depend on belong to types and indexes, so only a name counts.
@@ -104,8 +107,9 @@ func asSpelled(ask Asker, names []string) ([]string, error) {
 
 // findings are the rows of a survey so far. The lists have the numbers of the routines that do something themselves.
 type findings struct {
-	survey   Survey
-	routines *callGraph
+	survey    Survey
+	routines  *callGraph
+	snapshots snapshotUses
 
 	changers, compiled, weakeners, setters, localSetters, listeners, levelSetters, lockers []string
 }
@@ -133,6 +137,8 @@ func (f *findings) take(kind, oid, name, text, detail string) {
 		f.compiled = append(f.compiled, oid)
 	case "depends", "table":
 		f.routines.dependents[detail] = append(f.routines.dependents[detail], oid)
+	case "refers":
+		f.snapshots.takeReference(oid, detail)
 	case "used":
 		f.routines.users[oid] = text
 	case "expression":
@@ -142,6 +148,7 @@ func (f *findings) take(kind, oid, name, text, detail string) {
 
 func (f *findings) takeRoutine(oid, language, body string) {
 	f.routines.read(oid, language, body)
+	f.snapshots.takeBody(oid, language, body)
 	e := sqltext.Routine(language, body)
 	f.survey.names = append(f.survey.names, e.Names...)
 	weakens := namesWeakening(body)

@@ -123,6 +123,9 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 	case terminate:
 		t.up.gone = true
 	}
+	if t.snapshots.readers != nil {
+		t.snapshots.sent(kind, body, cut, t.options.Watched)
+	}
 	var rollback bool
 	var does effects
 	if t.options.Keeps {
@@ -167,6 +170,7 @@ func (t *Tracker) statement(body []byte, cut bool, name []byte) {
 		t.altered(text)
 	}
 	t.watch.statement(&watched, names, name)
+	t.snapshots.words = watched
 	t.listening(&words, name)
 }
 

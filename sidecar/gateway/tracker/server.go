@@ -182,6 +182,7 @@ func (t *Tracker) answer(kind byte, body []byte, whole bool) {
 		t.id, t.unmuted, t.loss.running = "", false, false
 	}
 	t.commits.heard(kind, body, t.Due())
+	t.snapshots.choice.heard(kind, body, t.Due())
 	switch kind {
 	case readyForQuery:
 		t.status, out.struck = body[0], false

@@ -110,6 +110,7 @@ type Tracker struct {
 	types        lookUps
 	turn         turn
 	watch        watch
+	snapshots    snapshots
 
 	withdrawn withdrawn
 

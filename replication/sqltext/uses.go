@@ -1,0 +1,60 @@
+package sqltext
+
+import "strings"
+
+// These bits tell the digests of relations and of prepared statements from those of routines with the same names.
+const (
+	relationBit Name = 1 << 62
+	preparedBit Name = 1 << 61
+)
+
+// RelationOf returns the digest of a table or view, by its name in the catalog.
+func RelationOf(name string) Name { return NameOf(name) ^ relationBit }
+
+// PreparedOf returns the digest of a prepared statement's name.
+func PreparedOf(name string) Name { return NameOf(name) ^ preparedBit }
+
+// EachUse is EachCall for all that a text may run. So f also gets RelationOf each identifier, because that may be a view, and
+// PreparedOf each name after EXECUTE. A view in a string that the text runs comes as the name of a routine.
+func EachUse(text string, f func(Name)) {
+	EachCall(text, f)
+	eachRelation(text, f)
+}
+
+// EachUseInRoutine is EachUse for the body of a routine.
+func EachUseInRoutine(language, body string, f func(Name)) {
+	EachCallInRoutine(language, body, f)
+	eachRelation(body, f)
+}
+
+func eachRelation(text string, f func(Name)) {
+	eachIdentifier(text, func(before token, name Name) {
+		if f(name ^ relationBit); before.kind == keyword && strings.EqualFold(before.text, "execute") {
+			f(name ^ preparedBit)
+		}
+	})
+}
+
+// EachPrepare calls f with PreparedOf each name after PREPARE.
+func EachPrepare(text string, f func(Name)) {
+	eachIdentifier(text, func(before token, name Name) {
+		if before.kind == keyword && strings.EqualFold(before.text, "prepare") {
+			f(name ^ preparedBit)
+		}
+	})
+}
+
+// eachIdentifier reads a text with backslashes twice, because their meaning depends on a setting.
+func eachIdentifier(text string, f func(before token, name Name)) {
+	for _, backslashes := range []bool{false, true} {
+		if backslashes && !strings.Contains(text, `\`) {
+			return
+		}
+		var before token
+		for t := nextToken(text, 0, backslashes); t.kind != none; before, t = t, nextToken(text, t.end, backslashes) {
+			if t.identifier() {
+				f(before, digestOf(t.text, t.kind == keyword))
+			}
+		}
+	}
+}
