@@ -39,6 +39,9 @@ counts how many more regions may fail before writes stop.
 The urgent checks come first. If a busy server does not answer them all within --timeout,
 a warning names what was not examined.
 
+A note names a sign that a program may get wrong answers, such as track_commit_timestamp
+= on. It changes no exit code, and the JSON has it under "notes".
+
 With --schema one region also restores its schema, without rows, into a scratch database
 on its own server, as seeding would, and drops that again. It finds objects that would keep
 every region from being seeded. That takes as long as pg_dump --schema-only and its restore,
@@ -107,6 +110,9 @@ func examine(cmd *cobra.Command, a *addressing, schema bool, within time.Duratio
 			region.ClockAheadMS, region.ClockErrorMS = &ahead, &within
 		}
 		v.Regions = append(v.Regions, region)
+		for _, n := range r.GetNotes() {
+			v.Notes = append(v.Notes, admin.FindingView{Severity: n.GetSeverity(), Region: n.GetRegion(), Check: n.GetCheck(), Problem: plain(n.GetProblem()), Fix: n.GetFix()})
+		}
 	}
 	var ofSchema []*diagnosispb.Finding
 	if schema {
@@ -221,15 +227,16 @@ func printFindings(w io.Writer, v admin.DoctorView) error {
 	if _, err := fmt.Fprintf(w, "cluster %s: %d of %s examined, %s\n", v.Cluster, examined, diagnosis.Counted(len(v.Regions), "region"), verdict); err != nil {
 		return err
 	}
-	for i, f := range v.Findings {
+	all := slices.Concat(v.Findings, v.Notes)
+	for i, f := range all {
 		same := func(g admin.FindingView) bool {
 			return g.Severity == f.Severity && g.Problem == f.Problem && g.Fix == f.Fix
 		}
-		if slices.ContainsFunc(v.Findings[:i], same) {
+		if slices.ContainsFunc(all[:i], same) {
 			continue // printed with the first of them
 		}
 		var regions []string
-		for _, g := range v.Findings[i:] {
+		for _, g := range all[i:] {
 			if same(g) && g.Region != "" {
 				regions = append(regions, g.Region)
 			}

@@ -126,6 +126,9 @@ func checkServer(ctx context.Context, conn *pgx.Conn, cfg config.Config, out io.
 			return err
 		}
 		problems = slices.Concat(problems, changes, logins)
+		if err := printRisks(ctx, conn, info.Further, out); err != nil {
+			return err
+		}
 	}
 	for _, f := range lost {
 		problems = append(problems, preflight.Problem{Name: f.Probe, Text: f.String(), Mend: f.Fix(), Fatal: f.Feature == internals.Replication && !f.Untried})

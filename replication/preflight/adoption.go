@@ -96,14 +96,16 @@ func Adoption(ctx context.Context, conn *pgx.Conn, further ...string) (problems 
 	if err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM pg_publication WHERE pubname = $1)", catalog.DefaultPublication).Scan(&adopted); err != nil || adopted {
 		return nil, err
 	}
-	if problems, err = findChanges(ctx, conn, true); err != nil {
+	if problems, err = findChanges(ctx, conn, changes, true); err != nil {
 		return nil, err
 	}
-	found, err := InFurther(ctx, conn, further, func(ctx context.Context, other *pgx.Conn) ([]Problem, error) { return findChanges(ctx, other, false) })
+	found, err := InFurther(ctx, conn, further, func(ctx context.Context, other *pgx.Conn) ([]Problem, error) {
+		return findChanges(ctx, other, changes, false)
+	})
 	return append(problems, found...), err
 }
 
-func findChanges(ctx context.Context, conn *pgx.Conn, withServer bool) (problems []Problem, err error) {
+func findChanges(ctx context.Context, conn *pgx.Conn, changes []change, withServer bool) (problems []Problem, err error) {
 	for _, c := range changes {
 		applies := withServer || !c.ofServer
 		if applies && c.needs != "" {

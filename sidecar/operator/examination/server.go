@@ -43,6 +43,7 @@ func (e *examination) serverChecks(db *pgserver.Server, replicationSlot string) 
 		{"further databases", e.further},
 		{"the programs for seeding", func(ctx context.Context, _ *pgx.Conn) error { return e.programs(ctx, db) }},
 		{"the room for seeding", disk.roomForCopy},
+		{"the use of transaction ids and WAL positions", e.risks},
 	}
 }
 

@@ -272,6 +272,8 @@ type DoctorView struct {
 	MayFail  int            `json:"may_fail"` // number of regions that may fail before writes stop; negative: too many have
 	Regions  []ExaminedView `json:"regions"`
 	Findings []FindingView  `json:"findings"` // the most serious first
+	// Notes name risks for programs. They have the severity note, and change no exit code.
+	Notes []FindingView `json:"notes,omitempty"`
 }
 
 // ExaminedView is one region of a DoctorView.

@@ -54,6 +54,7 @@ const CheckSchema = "schema"
 const (
 	SeverityError   = "error"   // writes, acknowledged commits or a region's part in the cluster are at risk now
 	SeverityWarning = "warning" // they will be, or an operator should know
+	SeverityNote    = "note"    // a program may be at risk; it is no finding, because nothing may be left to do
 )
 
 // Names of checks that concern a whole region.

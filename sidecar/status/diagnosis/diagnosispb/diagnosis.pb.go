@@ -221,6 +221,7 @@ type Report struct {
 	Revision      string                 `protobuf:"bytes,15,opt,name=revision,proto3" json:"revision,omitempty"`                                                                                            // what its deployment has put into QUORATE_REVISION
 	AwaitsOthers  bool                   `protobuf:"varint,16,opt,name=awaits_others,json=awaitsOthers,proto3" json:"awaits_others,omitempty"`                                                               // it is ready for a new cluster, and another region is not
 	Settings      map[string]string      `protobuf:"bytes,17,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`                  // that must be equal in all regions, by key
+	Notes         []*Finding             `protobuf:"bytes,18,rep,name=notes,proto3" json:"notes,omitempty"`                                                                                                  // they are apart from findings, so that no version of paxosctl counts them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -370,6 +371,13 @@ func (x *Report) GetAwaitsOthers() bool {
 func (x *Report) GetSettings() map[string]string {
 	if x != nil {
 		return x.Settings
+	}
+	return nil
+}
+
+func (x *Report) GetNotes() []*Finding {
+	if x != nil {
+		return x.Notes
 	}
 	return nil
 }
@@ -1550,7 +1558,7 @@ const file_diagnosis_proto_rawDesc = "" +
 	"\areports\x18\x01 \x03(\v2\x19.quorate.diagnosis.ReportR\areports\"\x12\n" +
 	"\x10TrySchemaRequest\"H\n" +
 	"\x0eTrySchemaReply\x126\n" +
-	"\bfindings\x18\x01 \x03(\v2\x1a.quorate.diagnosis.FindingR\bfindings\"\xf1\x05\n" +
+	"\bfindings\x18\x01 \x03(\v2\x1a.quorate.diagnosis.FindingR\bfindings\"\xa3\x06\n" +
 	"\x06Report\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x126\n" +
 	"\bfindings\x18\x02 \x03(\v2\x1a.quorate.diagnosis.FindingR\bfindings\x12\x1a\n" +
@@ -1569,7 +1577,8 @@ const file_diagnosis_proto_rawDesc = "" +
 	"\x04site\x18\x0e \x01(\v2\x17.quorate.diagnosis.SiteR\x04site\x12\x1a\n" +
 	"\brevision\x18\x0f \x01(\tR\brevision\x12#\n" +
 	"\rawaits_others\x18\x10 \x01(\bR\fawaitsOthers\x12C\n" +
-	"\bsettings\x18\x11 \x03(\v2'.quorate.diagnosis.Report.SettingsEntryR\bsettings\x1a;\n" +
+	"\bsettings\x18\x11 \x03(\v2'.quorate.diagnosis.Report.SettingsEntryR\bsettings\x120\n" +
+	"\x05notes\x18\x12 \x03(\v2\x1a.quorate.diagnosis.FindingR\x05notes\x1a;\n" +
 	"\rTypeOidsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1a;\n" +
@@ -1730,34 +1739,35 @@ var file_diagnosis_proto_depIdxs = []int32{
 	22, // 4: quorate.diagnosis.Report.type_oids:type_name -> quorate.diagnosis.Report.TypeOidsEntry
 	5,  // 5: quorate.diagnosis.Report.site:type_name -> quorate.diagnosis.Site
 	23, // 6: quorate.diagnosis.Report.settings:type_name -> quorate.diagnosis.Report.SettingsEntry
-	12, // 7: quorate.diagnosis.TraceReply.entry:type_name -> quorate.diagnosis.Entry
-	13, // 8: quorate.diagnosis.TraceReply.passages:type_name -> quorate.diagnosis.Passage
-	15, // 9: quorate.diagnosis.Passage.moments:type_name -> quorate.diagnosis.Moment
-	7,  // 10: quorate.diagnosis.Passage.clock:type_name -> quorate.diagnosis.Offset
-	14, // 11: quorate.diagnosis.Passage.wait:type_name -> quorate.diagnosis.Wait
-	12, // 12: quorate.diagnosis.Wait.behind:type_name -> quorate.diagnosis.Entry
-	17, // 13: quorate.diagnosis.AnswersRequest.answers:type_name -> quorate.diagnosis.Answer
-	21, // 14: quorate.diagnosis.SlowestReply.commits:type_name -> quorate.diagnosis.SlowCommit
-	24, // 15: quorate.diagnosis.SlowestReply.unanswered:type_name -> quorate.diagnosis.SlowestReply.UnansweredEntry
-	12, // 16: quorate.diagnosis.SlowCommit.entry:type_name -> quorate.diagnosis.Entry
-	14, // 17: quorate.diagnosis.SlowCommit.wait:type_name -> quorate.diagnosis.Wait
-	0,  // 18: quorate.diagnosis.Diagnosis.Examine:input_type -> quorate.diagnosis.ExamineRequest
-	8,  // 19: quorate.diagnosis.Diagnosis.Clock:input_type -> quorate.diagnosis.ClockRequest
-	10, // 20: quorate.diagnosis.Diagnosis.Trace:input_type -> quorate.diagnosis.TraceRequest
-	19, // 21: quorate.diagnosis.Diagnosis.Slowest:input_type -> quorate.diagnosis.SlowestRequest
-	16, // 22: quorate.diagnosis.Diagnosis.Answers:input_type -> quorate.diagnosis.AnswersRequest
-	2,  // 23: quorate.diagnosis.Diagnosis.TrySchema:input_type -> quorate.diagnosis.TrySchemaRequest
-	1,  // 24: quorate.diagnosis.Diagnosis.Examine:output_type -> quorate.diagnosis.ExamineReply
-	9,  // 25: quorate.diagnosis.Diagnosis.Clock:output_type -> quorate.diagnosis.ClockReply
-	11, // 26: quorate.diagnosis.Diagnosis.Trace:output_type -> quorate.diagnosis.TraceReply
-	20, // 27: quorate.diagnosis.Diagnosis.Slowest:output_type -> quorate.diagnosis.SlowestReply
-	18, // 28: quorate.diagnosis.Diagnosis.Answers:output_type -> quorate.diagnosis.AnswersReply
-	3,  // 29: quorate.diagnosis.Diagnosis.TrySchema:output_type -> quorate.diagnosis.TrySchemaReply
-	24, // [24:30] is the sub-list for method output_type
-	18, // [18:24] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	6,  // 7: quorate.diagnosis.Report.notes:type_name -> quorate.diagnosis.Finding
+	12, // 8: quorate.diagnosis.TraceReply.entry:type_name -> quorate.diagnosis.Entry
+	13, // 9: quorate.diagnosis.TraceReply.passages:type_name -> quorate.diagnosis.Passage
+	15, // 10: quorate.diagnosis.Passage.moments:type_name -> quorate.diagnosis.Moment
+	7,  // 11: quorate.diagnosis.Passage.clock:type_name -> quorate.diagnosis.Offset
+	14, // 12: quorate.diagnosis.Passage.wait:type_name -> quorate.diagnosis.Wait
+	12, // 13: quorate.diagnosis.Wait.behind:type_name -> quorate.diagnosis.Entry
+	17, // 14: quorate.diagnosis.AnswersRequest.answers:type_name -> quorate.diagnosis.Answer
+	21, // 15: quorate.diagnosis.SlowestReply.commits:type_name -> quorate.diagnosis.SlowCommit
+	24, // 16: quorate.diagnosis.SlowestReply.unanswered:type_name -> quorate.diagnosis.SlowestReply.UnansweredEntry
+	12, // 17: quorate.diagnosis.SlowCommit.entry:type_name -> quorate.diagnosis.Entry
+	14, // 18: quorate.diagnosis.SlowCommit.wait:type_name -> quorate.diagnosis.Wait
+	0,  // 19: quorate.diagnosis.Diagnosis.Examine:input_type -> quorate.diagnosis.ExamineRequest
+	8,  // 20: quorate.diagnosis.Diagnosis.Clock:input_type -> quorate.diagnosis.ClockRequest
+	10, // 21: quorate.diagnosis.Diagnosis.Trace:input_type -> quorate.diagnosis.TraceRequest
+	19, // 22: quorate.diagnosis.Diagnosis.Slowest:input_type -> quorate.diagnosis.SlowestRequest
+	16, // 23: quorate.diagnosis.Diagnosis.Answers:input_type -> quorate.diagnosis.AnswersRequest
+	2,  // 24: quorate.diagnosis.Diagnosis.TrySchema:input_type -> quorate.diagnosis.TrySchemaRequest
+	1,  // 25: quorate.diagnosis.Diagnosis.Examine:output_type -> quorate.diagnosis.ExamineReply
+	9,  // 26: quorate.diagnosis.Diagnosis.Clock:output_type -> quorate.diagnosis.ClockReply
+	11, // 27: quorate.diagnosis.Diagnosis.Trace:output_type -> quorate.diagnosis.TraceReply
+	20, // 28: quorate.diagnosis.Diagnosis.Slowest:output_type -> quorate.diagnosis.SlowestReply
+	18, // 29: quorate.diagnosis.Diagnosis.Answers:output_type -> quorate.diagnosis.AnswersReply
+	3,  // 30: quorate.diagnosis.Diagnosis.TrySchema:output_type -> quorate.diagnosis.TrySchemaReply
+	25, // [25:31] is the sub-list for method output_type
+	19, // [19:25] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_diagnosis_proto_init() }
