@@ -14,6 +14,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/host/config"
+	"quorate/test/skip"
 )
 
 // sessionStates are statements that each give a session another reason to go on or to end at a failover.
@@ -24,6 +25,7 @@ var sessionStates = []string{"SELECT 1", "SET work_mem = '5MB'", "CREATE TEMP TA
 // Generated conversations under safe and off begin in each of sessionStates, and lose their leader once, at a random
 // message. Each client must see what a crash could show it, and the error must be true.
 func TestFailoverLooksLikeCrash(t *testing.T) {
+	skip.Unless(t, skip.Long)
 	t.Parallel()
 	scene := startKept(t)
 	postgrestest.Exec(t, scene.admin, "CREATE FUNCTION changes_session() RETURNS void LANGUAGE plpgsql AS $$BEGIN SET work_mem = '7MB'; END$$",
@@ -138,6 +140,7 @@ func (c *lossyConversation) checkLostID(last string, wrote bool) {
 // 40001 ends a session only where its program may rely on that: under always, and in an upgraded cluster until its operator
 // chooses otherwise.
 func TestFailoverErrorIsChosen(t *testing.T) {
+	skip.Unless(t, skip.Long)
 	t.Parallel()
 	s := startKept(t, func(c *Config) {
 		if c.Region.Region == "r1" {

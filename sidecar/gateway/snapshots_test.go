@@ -14,6 +14,7 @@ import (
 	"quorate/replication/sqltext"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/test/eventually"
+	"quorate/test/skip"
 )
 
 // snapshotScene has a follower whose waits for newer data are counted.
@@ -24,6 +25,7 @@ type snapshotScene struct {
 }
 
 func TestSnapshotsOnFollowers(t *testing.T) {
+	skip.Unless(t, skip.Long)
 	t.Parallel()
 	all := start(t)
 	s := &snapshotScene{regions: all, t: t, looks: countLooks(all)["r2"]}

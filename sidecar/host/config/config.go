@@ -186,7 +186,7 @@ type Gateway struct {
 	// FailoverError is the kind of error that ends a session which has [lost its transaction with the
 	// leader](sessions.md#when-the-leader-fails). With connection it is of class 08, which programs
 	// take for a crash of the server. With serialization it is 40001. That is the default in a cluster
-	// that an earlier release has created.
+	// that was created below log level 15.
 	FailoverError FailoverError `yaml:"failover_error,omitempty"`
 }
 
