@@ -91,7 +91,7 @@ func TestSameServerLevelRaisesTheVersion(t *testing.T) {
 }
 
 func TestLevelAmong(t *testing.T) {
-	for readByAll, want := range map[int][2]int{1: {1, 1}, 2: {2, 2}, 3: {2, 3}, 4: {2, 3}, 5: {2, 5}, 6: {6, 6}, 7: {7, 7}, 8: {8, 8}, 9: {9, 9}, 10: {10, 10}, 11: {11, 11}, 12: {12, 12}, 13: {13, 13}, 14: {14, 14}, 15: {14, 14}} {
+	for readByAll, want := range map[int][2]int{1: {1, 1}, 2: {2, 2}, 3: {2, 3}, 4: {2, 3}, 5: {2, 5}, 6: {6, 6}, 7: {7, 7}, 8: {8, 8}, 9: {9, 9}, 10: {10, 10}, 11: {11, 11}, 12: {12, 12}, 13: {13, 13}, 14: {14, 14}, 15: {15, 15}, 16: {15, 15}} {
 		if got := [2]int{catalog.LevelAmong(readByAll, false), catalog.LevelAmong(readByAll, true)}; got != want {
 			t.Errorf("all read level %d: %v without and with shards, want %v", readByAll, got, want)
 		}
