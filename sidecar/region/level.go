@@ -11,8 +11,10 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
+	"quorate/replication/pgsession"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/sidecar/shard/database"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/fanout"
 	"quorate/sidecar/status/health"
@@ -37,7 +39,8 @@ func (c *connection) raiseLevel(ctx context.Context) error {
 			readers := c.readers(ctx)
 			to := catalog.LevelAmong(readers.all(), level >= catalog.LevelShards)
 			if to > level {
-				if err := c.raiseLevelTo(ctx, level, to); err != nil {
+				// A migration may hold a table whose triggers change with the level.
+				if err := c.raiseLevelTo(ctx, level, to); err != nil && !catalog.IsLocked(err) {
 					return endOf(ctx, err)
 				}
 			}
@@ -62,6 +65,33 @@ func (c *connection) raiseLevelTo(ctx context.Context, from, to int) error {
 		return err
 	}
 	c.log.Info("log format upgraded: every region supports the new one", "old_level", from, "level", to)
+	return nil
+}
+
+// followLevel gives a further database the level of the log, which each database has in a table of its own. The leader
+// raises it there, and that reaches the other regions as a commit of this database.
+func (c *connection) followLevel(ctx context.Context, d *database.Database) error {
+	for known := 0; !d.IsFirst() && known < catalog.LevelMax; {
+		c.mu.Lock()
+		level, leads := c.region.logLevel, c.main.Writable()
+		c.mu.Unlock()
+		if known == 0 || leads && known < level {
+			err := d.Periodic(ctx, func(conn *pgx.Conn) (err error) {
+				if known, err = catalog.ReadLevel(ctx, conn); err != nil || !leads || known >= level {
+					return err
+				}
+				return catalog.RaiseLevel(ctx, conn, level)
+			})
+			if err != nil && !pgsession.Lost(err) && !catalog.IsLocked(err) {
+				return endOf(ctx, err)
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.After(levelEvery):
+		}
+	}
 	return nil
 }
 
