@@ -60,6 +60,10 @@ const LevelClosedDatabases = 13
 // in rewritten tables, in new columns and in stored generated columns.
 const LevelValues = 14
 
+// LevelAllGenerated is the log level from which on followers also take the leader's values of generated columns whose
+// expressions give the same in every region.
+const LevelAllGenerated = 15
+
 // LevelAdmission is the log level from which on every region can admit clients by their own lines of pg_hba.conf.
 const LevelAdmission = 15
 

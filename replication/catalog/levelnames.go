@@ -18,6 +18,7 @@ var levelNames = map[string]int{
 	"LevelPieces":        LevelPieces,
 	"LevelDatabaseSlots": LevelDatabaseSlots,
 	"LevelValues":        LevelValues,
+	"LevelAllGenerated":  LevelAllGenerated,
 	"LevelAdmission":     LevelAdmission,
 
 	"LevelOrigins":       LevelOrigins,

@@ -273,6 +273,12 @@ func (a *applier) updateInRun(p *plan, c *entry.Change, old []entry.Value) error
 	if row, ok := r.index[string(a.key)]; ok {
 		r.vals = r.vals[:start]
 		at := row*width + len(p.key)
+		if p.changesUntoldInput(func(k int) *entry.Value { return &r.vals[at+slices.Index(p.rest, k)] }, c.New) {
+			if err := a.sendRun(p.target); err != nil {
+				return err
+			}
+			return a.updateInRun(p, c, old)
+		}
 		for i, k := range p.rest {
 			r.vals[at+i] = a.keep(c.New[p.cols[k].source], r)
 		}

@@ -94,7 +94,7 @@ type bare struct {
 	kind         string
 	target       *target  // with its owner and its path
 	was          string   // the flags as JSON
-	undo         []string // statements that undo quorate.give_paths and takeGenerated
+	undo         []string // statements that undo quorate.give_paths, liftNotNull and takeGenerated
 }
 
 func (b *bare) quoted() string { return pgx.Identifier{b.schema, b.name}.Sanitize() }
@@ -127,6 +127,11 @@ func (a *applier) strip(schema, name string, online bool) (*bare, error) {
 	if err := a.s.conn.QueryRow(a.ctx, sql, b.oid).Scan(&b.was); err != nil {
 		return nil, fmt.Errorf("prepare %s for its contents: %w", b.quoted(), err)
 	}
+	undo, err := a.liftNotNull(b.oid)
+	if err != nil {
+		return nil, err
+	}
+	b.undo = append(b.undo, undo...)
 	if err := a.readTrees(b.oid); err != nil {
 		return nil, err
 	}

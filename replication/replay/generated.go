@@ -9,11 +9,13 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/entry"
 )
 
 // PostgreSQL computes a stored generated column whenever a row is written, also here, and accepts no value for it. But
 // to_tsvector may give another result in this region, and so may any function of the application. So the leader
-// reports what it has stored, unless the expression is one of a few that cannot differ: see quorate.reported_columns.
+// reports what it has stored, unless every region is sure to compute the same for that row: see quorate.due_reports.
 //
 // Usually the two agree. Replay therefore lets the server compute, and has the same statement compare. Only if that
 // fails is the batch repeated, with the columns made ordinary ones within its transaction, and given the leader's values.
@@ -30,22 +32,22 @@ type overrides struct {
 // loadGenerated finds out which generated columns the leader reports, and from which columns each is computed.
 func (t *target) loadGenerated(ctx context.Context, conn *pgx.Conn) error {
 	var installed bool
-	if err := queryRow(ctx, conn, "SELECT to_regprocedure('quorate.replayed_columns(oid)') IS NOT NULL").Scan(&installed); err != nil {
+	if err := queryRow(ctx, conn, "SELECT to_regprocedure('quorate.unproved_columns(oid)') IS NOT NULL").Scan(&installed); err != nil {
 		return fmt.Errorf("look for Quorate's functions: %w", err)
 	}
-	columns := "SELECT attnum, true FROM pg_attribute WHERE attrelid = $1 AND attgenerated = 's'"
+	columns := "SELECT attnum, true, false FROM pg_attribute WHERE attrelid = $1 AND attgenerated = 's'"
 	if installed {
-		columns = "SELECT * FROM quorate.replayed_columns($1)"
+		columns = "SELECT r.*, r.number <> ALL (u) FROM quorate.replayed_columns($1) r, quorate.unproved_columns($1) u"
 	}
-	rows, err := query(ctx, conn, `SELECT g.number, g.reported, ARRAY (SELECT m[1]::int2 FROM pg_attrdef d, regexp_matches(d.adbin::text, ':varattno (\d+)', 'g') m
-		WHERE d.adrelid = $1 AND d.adnum = g.number) FROM (`+columns+`) g (number, reported)`, t.oid)
+	rows, err := query(ctx, conn, `SELECT g.number, g.reported, g.proved, ARRAY (SELECT m[1]::int2 FROM pg_attrdef d, regexp_matches(d.adbin::text, ':varattno (\d+)', 'g') m
+		WHERE d.adrelid = $1 AND d.adnum = g.number) FROM (`+columns+`) g (number, reported, proved)`, t.oid)
 	if err == nil {
 		var number int16
-		var reported bool
+		var reported, proved bool
 		var inputs []int16
-		_, err = pgx.ForEachRow(rows, []any{&number, &reported, &inputs}, func() error {
+		_, err = pgx.ForEachRow(rows, []any{&number, &reported, &proved, &inputs}, func() error {
 			if at := slices.IndexFunc(t.columns, func(c targetColumn) bool { return c.number == number }); at >= 0 {
-				t.columns[at].reported, t.columns[at].inputs = reported, slices.Clone(inputs)
+				t.columns[at].reported, t.columns[at].proved, t.columns[at].inputs = reported, proved, slices.Clone(inputs)
 			}
 			return nil
 		})
@@ -91,6 +93,22 @@ func (p *plan) override(o overrides) {
 		}
 	}
 	p.awaitsReports = !p.told && !o.blind && p.target.reportedNames() != nil
+}
+
+// findUntoldInputs fills in untoldInputs.
+func (p *plan) findUntoldInputs() {
+	all := assigning{plan: p, set: p.all()}
+	p.untoldInputs = slices.DeleteFunc(slices.Clone(p.rest), func(k int) bool { return !all.feeds(p.cols[k].targetColumn, all.untold) })
+}
+
+// changesUntoldInput reports whether an update gives such an input another value than an earlier update of its row, whose
+// values held returns. The two must not become one. They may take the input back to its former value, so that the
+// server would compute nothing here. But the row's stored value need not have been the result of its expression.
+func (p *plan) changesUntoldInput(held func(column int) *entry.Value, row []entry.Value) bool {
+	return slices.ContainsFunc(p.untoldInputs, func(k int) bool {
+		v := &row[p.cols[k].source]
+		return v.Kind != entry.Unchanged && !equal(v, held(k))
+	})
 }
 
 // computed reports whether the server computes column c of the plan, whose value the statement then compares.

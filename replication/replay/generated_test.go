@@ -55,7 +55,7 @@ func (p *pair) writeGenerated(random *rand.Rand, transactions int) {
 
 // TestGeneratedValues: whatever a follower would compute for a stored generated column, it stores the leader's value.
 func TestGeneratedValues(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues)
+	p, s := installedAt(t, catalog.LevelAllGenerated)
 	p.carried(s, generatedSetup)
 	for i, shape := range generatedShapes {
 		random := rand.New(rand.NewPCG(1, uint64(i)))
@@ -95,7 +95,7 @@ func withReportsChanged(tx Transaction, change func(message []byte) [][]byte) Tr
 
 // TestReportsMissingOrRepeated: such a report concerns its own row at most, which then has the value that this region computes.
 func TestReportsMissingOrRepeated(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues)
+	p, s := installedAt(t, catalog.LevelAllGenerated)
 	p.carried(s, generatedSetup)
 	random := rand.New(rand.NewPCG(2, 0))
 	drop := func(message []byte) [][]byte { return slices.Repeat([][]byte{message}, min(1, random.IntN(4))) }
@@ -126,7 +126,7 @@ func TestReportsMissingOrRepeated(t *testing.T) {
 
 // TestRepairRestoresGeneratedValues: the rows that a repair fetches, and those that it replays, have the leader's values.
 func TestRepairRestoresGeneratedValues(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues)
+	p, s := installedAt(t, catalog.LevelAllGenerated)
 	p.do(generatedSetup, "CREATE TABLE t "+strings.ReplaceAll(generatedShapes[1], "LIE", "whim"), "INSERT INTO t (id, v) SELECT i, 'a' FROM generate_series(1, 4) i")
 	p.apply(s, p.transactions())
 	p.do("UPDATE t SET n = 1 WHERE id = 1", "DELETE FROM t WHERE id = 2")
@@ -143,7 +143,7 @@ func TestRepairRestoresGeneratedValues(t *testing.T) {
 
 // TestMergeIntoAParent: the fence does not keep PostgreSQL 15 from computing a column of a row that MERGE inserts.
 func TestMergeIntoAParent(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues)
+	p, s := installedAt(t, catalog.LevelAllGenerated)
 	p.carried(s, "CREATE TABLE t (id int, v text, n int, g text GENERATED ALWAYS AS (v) STORED)", "CREATE TABLE heir () INHERITS (t)",
 		"MERGE INTO t USING (SELECT 1 AS id) s ON t.id = s.id WHEN MATCHED THEN UPDATE SET n = 1 WHEN NOT MATCHED THEN INSERT (id, v) VALUES (1, 'a')")
 	if got := one[string](t, p.source, "SELECT t::text FROM t"); got != "(1,a,,a)" {
@@ -153,18 +153,23 @@ func TestMergeIntoAParent(t *testing.T) {
 
 // TestReportsCannotBeForged: a client cannot have the function of the hidden trigger report a row that it has made up.
 func TestReportsCannotBeForged(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues)
+	p, s := installedAt(t, catalog.LevelAllGenerated)
 	p.carried(s, "CREATE TABLE t (id int PRIMARY KEY, v text, g text GENERATED ALWAYS AS (upper(v)) STORED)")
-	const call = "INSERT INTO t VALUES (1, 'a'); SELECT quorate_fence.report_generated('t'::regclass, ROW(1, 'a', 'forged')::t, false)"
-	p.refusal("42809", call)
-	if p.sends(s, call+" OVER ()", "forged") {
-		t.Error("the log has the row that was made up")
+	for _, call := range []string{
+		"SELECT quorate_fence.report_generated('t'::regclass, ROW(1, 'a', 'forged')::t, false)",
+		"SELECT quorate_fence.report_row('t'::regclass, '{\"forged\": 1}', ROW(1, 'forged'), true)",
+	} {
+		call = "TRUNCATE t; INSERT INTO t VALUES (1, 'a'); " + call
+		p.refusal("42809", call)
+		if p.sends(s, call+" OVER ()", "forged") {
+			t.Errorf("%s: the log has the row that was made up", call)
+		}
 	}
 }
 
 // TestSmallUpdateStaysSmall: an update of a counter sends no large value, and a follower writes no more than the row for it.
 func TestSmallUpdateStaysSmall(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues)
+	p, s := installedAt(t, catalog.LevelAllGenerated)
 	p.carried(s, `CREATE TABLE t (id int PRIMARY KEY, number int GENERATED ALWAYS AS IDENTITY, title text, body text, views int, score int GENERATED ALWAYS AS (views * 2) STORED,
 			words tsvector GENERATED ALWAYS AS (to_tsvector('english', title || ' ' || body)) STORED) WITH (fillfactor = 30, autovacuum_enabled = off);
 		CREATE INDEX ON t USING gin (words);

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"quorate/replication/pgversion"
 	"quorate/replication/typinput"
 )
 
@@ -35,13 +36,14 @@ type lifts struct {
 	tables  []string // assignments that restore rows of pg_class, each with its WHERE
 	domains []string // oids of pg_constraint
 	notNull []string // oids of pg_type
+	columns []string // statements that undo liftNotNull
 	trees   bool     // pg_node_tree can be read
 	xml     bool     // xml is not parsed
 	lenient bool     // some types have other input functions
 }
 
 func (l *lifts) any() bool {
-	return len(l.tables)+len(l.domains)+len(l.notNull) > 0 || l.trees || l.xml || l.lenient
+	return len(l.tables)+len(l.domains)+len(l.notNull)+len(l.columns) > 0 || l.trees || l.xml || l.lenient
 }
 
 // lift disables the constraints and triggers of a table that replay would meet.
@@ -78,7 +80,28 @@ func (a *applier) lift(t *target) error {
 	if err := a.liftDomains(t); err != nil {
 		return fmt.Errorf("disable domain constraints of table %s: %w", t.shown, err)
 	}
+	undo, err := a.liftNotNull(t.oid)
+	if err != nil {
+		return err
+	}
+	a.lifts.columns = append(a.lifts.columns, undo...)
 	return a.trustXML(t.oid)
+}
+
+// liftNotNull disables those NOT NULL constraints of a relation that are not valid, which PostgreSQL has from version 18 on.
+// Older rows may violate them. It returns the statements that undo this.
+func (a *applier) liftNotNull(relation uint32) ([]string, error) {
+	if pgversion.Major(a.s.conn.PgConn().ParameterStatus("server_version")) < 18 {
+		return nil, nil
+	}
+	rows, _ := a.s.conn.Query(a.ctx, `UPDATE pg_attribute SET attnotnull = false WHERE attrelid = $1 AND attnotnull
+		AND attnum = ANY (ARRAY (SELECT conkey[1] FROM pg_constraint WHERE conrelid = $1 AND contype = 'n' AND NOT convalidated))
+		RETURNING format('UPDATE pg_attribute SET attnotnull = true WHERE attrelid = %s AND attnum = %s', attrelid, attnum)`, relation)
+	undo, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	if err != nil {
+		return nil, fmt.Errorf("disable the NOT NULL constraints that are not valid: %w", err)
+	}
+	return undo, nil
 }
 
 // trustXML lets a relation receive XML without parsing it. The type stores text, and functions
@@ -195,6 +218,9 @@ func (a *applier) putBack() error {
 	var b strings.Builder
 	for _, table := range a.lifts.tables {
 		fmt.Fprintf(&b, "UPDATE pg_class SET %s;", table)
+	}
+	for _, statement := range a.lifts.columns {
+		b.WriteString(statement + ";")
 	}
 	if len(a.lifts.domains) > 0 {
 		fmt.Fprintf(&b, "UPDATE pg_constraint SET contype = 'c' WHERE oid IN (%s);", strings.Join(a.lifts.domains, ", "))

@@ -59,7 +59,8 @@ func (a *applier) merge(p *plan, op entry.Op, old, row []entry.Value) error {
 	f, held := &r.fates[n], r.row(n)
 	// A change that contradicts the run fails in the next one.
 	contradicts := f.exists == (op == entry.Insert)
-	if contradicts || known && op == entry.Update && f.updated() && p.changesConstrained(held, row) {
+	again := known && op == entry.Update && f.updated()
+	if contradicts || again && p.changesUntoldInput(func(k int) *entry.Value { return &held[k] }, row) || again && p.changesConstrained(held, row) {
 		if err := a.sendRun(p.target); err != nil {
 			return err
 		}

@@ -39,8 +39,10 @@ type plan struct {
 	told          bool // cols has generated columns
 	stores        bool // their values are written, and not computed
 	ordinary      ordinary
-	awaitsReports bool            // the relation lacks generated columns that the leader reports
-	extended      *entry.Relation // the relation with these
+	awaitsReports bool                       // the relation lacks generated columns that the leader reports
+	extended      map[string]*entry.Relation // the relation with some of these, by their names
+	// untoldInputs are those of rest from which the server computes a column whose value the relation lacks.
+	untoldInputs []int
 
 	insert, insertMany, update, updateMany, remove, removeMany *statement
 	copyIn                                                     string
@@ -144,6 +146,7 @@ func newPlan(rel *entry.Relation, t *target, o overrides) (*plan, error) {
 	if p.mergeable && !p.free {
 		p.constrained = slices.DeleteFunc(slices.Clone(p.rest), func(k int) bool { return !t.constrains(p.cols[k].targetColumn) })
 	}
+	p.findUntoldInputs()
 	p.copyIn = "COPY " + t.name + " (" + p.columnList(p.all()) + ") FROM STDIN"
 	return p, nil
 }

@@ -179,7 +179,7 @@ func (s *Session) refuseSchemaChange(t *Transaction) error {
 
 // restore inserts the touched rows of a table as they are at the slot.
 func (a *applier) restore(r *Repair, t *touchedTable) (int64, error) {
-	p, err := a.plan(t.plan.withGenerated())
+	p, err := a.plan(t.plan.withGenerated(t.target.reportedNames()))
 	if err != nil {
 		return 0, err
 	}

@@ -2,9 +2,11 @@ package replay
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 
 	"quorate/replication/entry"
 )
@@ -25,8 +27,9 @@ const (
 
 // report is the content of a message with entry.GeneratedPrefix: a line of JSON, and the values as one record.
 type report struct {
-	Relation  uint32   `json:"relation"` // its oid in the leader
-	Old       bool     `json:"old"`      // the values are those before an update or a delete, of a table without a key
+	Relation  uint32   `json:"relation"`   // its oid in the leader
+	Old       bool     `json:"old"`        // the values are those before an update or a delete, of a table without a key
+	NoInserts bool     `json:"no_inserts"` // the table reports no inserted rows
 	Key       []string `json:"key"`
 	Generated []string `json:"generated"`
 
@@ -165,20 +168,23 @@ func (a *applier) withReports(row *waitingRow) (*entry.Change, error) {
 	if err != nil {
 		return nil, err
 	}
-	p, err := a.plan(base.withGenerated())
+	// The server computes a column that the reports leave out, if one of its inputs has changed.
+	told := cmp.Or(row.new, row.old).Generated
+	names := slices.DeleteFunc(base.target.reportedNames(), func(name string) bool { return !slices.Contains(told, name) })
+	p, err := a.plan(base.withGenerated(names))
 	if err != nil {
 		return nil, err
 	}
-	c, names := row.Change, base.target.reportedNames()
+	c := row.Change
 	c.Relation = p.rel
 	complete := true
 	if c.Op != entry.Delete {
 		c.New, complete = row.new.after(c.New, names)
 	}
 	if c.OldKind != 0 {
-		var told bool
-		c.Old, told = row.old.after(c.Old, names)
-		complete = complete && (told || !p.hasGeneratedKey())
+		var hasOld bool
+		c.Old, hasOld = row.old.after(c.Old, names)
+		complete = complete && (hasOld || !p.hasGeneratedKey())
 	}
 	if !complete {
 		return &row.Change, nil
@@ -199,20 +205,24 @@ func (r *report) after(values []entry.Value, names []string) (all []entry.Value,
 	return values, complete
 }
 
-// withGenerated returns the plan's relation with the reported columns that it lacks at its end.
-func (p *plan) withGenerated() *entry.Relation {
-	if !p.awaitsReports {
+// withGenerated returns the plan's relation with some reported columns at its end, if it lacks them.
+func (p *plan) withGenerated(names []string) *entry.Relation {
+	if !p.awaitsReports || len(names) == 0 {
 		return p.rel
 	}
-	if p.extended == nil {
+	id := strings.Join(names, "\x00")
+	if p.extended[id] == nil {
 		rel := *p.rel
 		rel.Columns = slices.Clone(rel.Columns)
-		for _, name := range p.target.reportedNames() {
+		for _, name := range names {
 			rel.Columns = append(rel.Columns, entry.Column{Name: name, TypeOID: p.target.column(name).typeOID, Key: rel.Identity == 'f'})
 		}
-		p.extended = &rel
+		if p.extended == nil {
+			p.extended = make(map[string]*entry.Relation)
+		}
+		p.extended[id] = &rel
 	}
-	return p.extended
+	return p.extended[id]
 }
 
 // report gives a report to the last change of its row.
@@ -239,6 +249,9 @@ func (a *applier) report(content []byte) error {
 	}
 	keyless := p.whole || len(p.key) == 0
 	if slot := a.waiting.find(r, rel, places, keyless); slot != nil {
+		if earlier := *slot; earlier != nil { // The proved columns have a report of their own.
+			r.Generated, r.generated = slices.Concat(r.Generated, earlier.Generated), slices.Concat(r.generated, earlier.generated)
+		}
 		*slot = r
 		return nil
 	}
@@ -269,7 +282,7 @@ func (w *waitingRows) find(r *report, rel *entry.Relation, places []int, keyless
 		if r.Old {
 			values, own = row.Old, &row.old
 		}
-		if row.Relation != rel || r.Old && row.OldKind != 'O' || !r.Old && row.Op == entry.Delete || !r.describes(places, values, row.Old) {
+		if row.Relation != rel || !r.mayConcern(&row.Change) || !r.describes(places, values, row.Old) {
 			continue
 		}
 		if !keyless {
@@ -280,6 +293,14 @@ func (w *waitingRows) find(r *report, rel *entry.Relation, places []int, keyless
 		}
 	}
 	return slot
+}
+
+// mayConcern reports whether a change is of a kind that the report can be about.
+func (r *report) mayConcern(c *entry.Change) bool {
+	if r.Old {
+		return c.OldKind == 'O'
+	}
+	return c.Op == entry.Update || c.Op == entry.Insert && !r.NoInserts
 }
 
 // describes reports whether a row has the report's key. before has the values that an update has left out.

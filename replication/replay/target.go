@@ -49,6 +49,7 @@ type targetColumn struct {
 	collatable     bool
 	generated      bool
 	reported       bool    // the leader reports the values of this generated column
+	proved         bool    // every region computes the same for it, so the leader may leave out a report if an input has changed
 	inputs         []int16 // the numbers of the columns from which it is computed
 	identityAlways bool
 }

@@ -52,10 +52,11 @@ func (p *plan) updating(set []int, value func(c int) string, form func(assignmen
 }
 
 // branches divides the rows by the inputs that change in them. The inputs of a column whose value is not in the log come
-// first: the leader has not computed that column, and no change of another input may have it computed here.
+// first: unless one of them has changed, the leader has not computed that column, and no change of another input may have
+// it computed here. Of these, those of proved expressions come last, because only they do change without a report.
 func (u assigning) branches() (all []branch) {
 	p := u.plan
-	var written, fixed, ofUntold, ofOthers []int
+	var written, fixed, ofUnproved, ofProved, ofOthers []int
 	for _, c := range u.set {
 		switch column := p.cols[c].targetColumn; {
 		case p.computed(c):
@@ -64,8 +65,10 @@ func (u assigning) branches() (all []branch) {
 			fixed = append(fixed, c)
 			continue
 		case p.whole: // the log has the old values, so set has only what changes
+		case u.feeds(column, func(g *targetColumn) bool { return !g.proved && u.untold(g) }):
+			ofUnproved = append(ofUnproved, c)
 		case u.feeds(column, u.untold):
-			ofUntold = append(ofUntold, c)
+			ofProved = append(ofProved, c)
 		case u.feeds(column, nil):
 			ofOthers = append(ofOthers, c)
 		}
@@ -75,7 +78,7 @@ func (u assigning) branches() (all []branch) {
 	if fixed != nil {
 		conditions = append(conditions, u.same(fixed))
 	}
-	for _, inputs := range [][]int{ofUntold, ofOthers} {
+	for _, inputs := range [][]int{ofUnproved, ofProved, ofOthers} {
 		if inputs == nil {
 			continue
 		}
@@ -86,7 +89,7 @@ func (u assigning) branches() (all []branch) {
 	return append(all, branch{conditions, written})
 }
 
-// untold reports whether the leader would have reported the value of a generated column if it had computed it, and has not.
+// untold reports whether the leader reports a generated column, and has not done so for these rows.
 func (u assigning) untold(generated *targetColumn) bool {
 	return generated.reported && !slices.ContainsFunc(u.set, func(c int) bool { return u.plan.cols[c].targetColumn == generated })
 }

@@ -133,7 +133,7 @@ func (p *Part) repair(ctx context.Context, conn *pgx.Conn, out *Outcome) error {
 	if p.Table.Equal(&largeObjectList) {
 		return errLargeObjectList
 	}
-	return r.withoutTriggers(ctx, func() error {
+	return r.withoutObjections(ctx, func() error {
 		for _, d := range surplus {
 			if err := r.remove(ctx, d.Key); err != nil {
 				return fmt.Errorf("delete a row of %s: %w", p.Table, pgsession.RedactError(err))
@@ -221,26 +221,39 @@ func (r *tableRows) withoutGeneration(ctx context.Context, columns []string, cha
 	return err
 }
 
-// withoutTriggers runs change with those triggers and rules of the application turned off that fire in replay too.
-// They could suppress an insertion, or delete other rows. After an error, its work must be rolled back.
-func (r *tableRows) withoutTriggers(ctx context.Context, change func() error) error {
-	// The lock keeps VACUUM from writing the same row of pg_class.
-	rows, _ := r.conn.Query(ctx, `
-		SELECT format('LOCK TABLE ONLY %s IN SHARE UPDATE EXCLUSIVE MODE;
-		               UPDATE pg_class SET relhastriggers = false, relhasrules = false WHERE oid = %s;', c.oid::regclass, c.oid),
-		       format('UPDATE pg_class SET relhastriggers = %L, relhasrules = %L WHERE oid = %s;', c.relhastriggers, c.relhasrules, c.oid)
-		  FROM unnest(quorate.family($1::text::regclass)) member JOIN pg_class c ON c.oid = member
-		 WHERE EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgenabled IN ('A', 'R') AND NOT t.tgisinternal)
-		    OR EXISTS (SELECT FROM pg_rewrite w WHERE w.ev_class = c.oid AND w.ev_enabled IN ('A', 'R'))`, r.quoted())
+// objectionsSQL returns, for table $1 and its descendants, the statements that turn off what could object to one of the
+// leader's rows, each with the statement that turns it on again. The locks keep VACUUM from writing the same row of pg_class.
+const objectionsSQL = `
+	WITH member AS (SELECT unnest(quorate.family($1::text::regclass)) AS oid)
+	SELECT format('LOCK TABLE ONLY %s IN SHARE UPDATE EXCLUSIVE MODE;
+	               UPDATE pg_class SET relhastriggers = false, relhasrules = false, relchecks = 0 WHERE oid = %s;', c.oid::regclass, c.oid),
+	       format('UPDATE pg_class SET relhastriggers = %L, relhasrules = %L, relchecks = %s WHERE oid = %s;', c.relhastriggers, c.relhasrules, c.relchecks, c.oid)
+	  FROM member m JOIN pg_class c ON c.oid = m.oid
+	 WHERE EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgenabled IN ('A', 'R') AND NOT t.tgisinternal)
+	    OR EXISTS (SELECT FROM pg_rewrite w WHERE w.ev_class = c.oid AND w.ev_enabled IN ('A', 'R'))
+	    OR EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = c.oid AND k.contype = 'c' AND NOT k.convalidated)
+	UNION ALL
+	SELECT format('UPDATE pg_attribute SET attnotnull = false WHERE attrelid = %s AND attnum = %s;', k.conrelid, k.conkey[1]),
+	       format('UPDATE pg_attribute SET attnotnull = true WHERE attrelid = %s AND attnum = %s;', k.conrelid, k.conkey[1])
+	  FROM member m JOIN pg_constraint k ON k.conrelid = m.oid WHERE k.contype = 'n' AND NOT k.convalidated
+	UNION ALL
+	SELECT format($$UPDATE pg_constraint SET contype = '-' WHERE oid = %s;$$, k.oid), format($$UPDATE pg_constraint SET contype = 'c' WHERE oid = %s;$$, k.oid)
+	  FROM pg_constraint k WHERE k.conrelid = 0 AND k.contype = 'c' AND NOT k.convalidated`
+
+// withoutObjections runs change with those triggers and rules of the application turned off that fire in replay too.
+// They could suppress an insertion, or delete other rows. Constraints that are not valid are off too, because the leader
+// may have older rows that violate them. After an error, its work must be rolled back.
+func (r *tableRows) withoutObjections(ctx context.Context, change func() error) error {
+	rows, _ := r.conn.Query(ctx, objectionsSQL, r.quoted())
 	var off, on, allOff, allOn string
 	if _, err := pgx.ForEachRow(rows, []any{&off, &on}, func() error { allOff, allOn = allOff+off, allOn+on; return nil }); err != nil {
-		return fmt.Errorf("list the triggers of %s: %w", r.Table, err)
+		return fmt.Errorf("list the triggers and constraints of %s: %w", r.Table, err)
 	}
 	if allOff == "" {
 		return change()
 	}
 	if _, err := r.conn.PgConn().Exec(ctx, allOff).ReadAll(); err != nil {
-		return fmt.Errorf("turn off the triggers of %s: %w", r.Table, err)
+		return fmt.Errorf("turn off the triggers and constraints of %s: %w", r.Table, err)
 	}
 	if err := change(); err != nil {
 		return err

@@ -225,6 +225,24 @@ func TestRepairOfAGeneratedColumn(t *testing.T) {
 	postgrestest.Exec(t, p.there, "INSERT INTO t VALUES (3)", "DO $$ BEGIN ASSERT (SELECT g FROM t WHERE id = 3) = current_database(); END $$")
 }
 
+// The leader may have rows that are older than a constraint which is not valid.
+func TestRepairBesideConstraintsThatAreNotValid(t *testing.T) {
+	p := newTwo(t, "CREATE DOMAIN amount AS int", "CREATE TABLE t (id int PRIMARY KEY, author int, n amount, v text)", "INSERT INTO t VALUES (1, NULL, -1, 'old')",
+		"ALTER TABLE t ADD CHECK (v <> 'old') NOT VALID", "ALTER DOMAIN amount ADD CHECK (VALUE > 0) NOT VALID",
+		"DO $$ BEGIN IF current_setting('server_version_num')::int >= 180000 THEN EXECUTE 'ALTER TABLE t ADD NOT NULL author NOT VALID'; END IF; END $$")
+	postgrestest.Exec(t, p.there, "DELETE FROM t")
+	repaired := p.repair(p.table("t"), nil)
+	p.walk(p.table("t"))
+	if got := p.compared(); repaired != 1 || len(got) != 1 || !got[0].Equal {
+		t.Errorf("%d rows were repaired, and the next comparison gives %+v; want one, and equal tables", repaired, got)
+	}
+	for _, values := range []string{"(2, 1, -1, 'new')", "(2, 1, 1, 'old')"} {
+		if _, err := p.there.Exec(t.Context(), "INSERT INTO t VALUES "+values); err == nil {
+			t.Errorf("after the repair, no constraint refuses %s", values)
+		}
+	}
+}
+
 func TestRowsOfOtherRelations(t *testing.T) {
 	p := newTwo(t, "CREATE TABLE keyless (a int, b json)", `INSERT INTO keyless VALUES (1, '{"x": 1}'), (1, '{"x": 1}'), (NULL, NULL)`,
 		"CREATE TABLE reading (at date, v int, PRIMARY KEY (at, v)) PARTITION BY RANGE (at)", "CREATE TABLE reading_1 PARTITION OF reading DEFAULT",

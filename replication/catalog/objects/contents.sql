@@ -4,7 +4,7 @@
 -- styles abbreviate the time zone, which is read back as another zone or not at all.
 
 -- send_contents writes all rows of a table or materialized view, as this point of the
--- transaction sees them and with the generated columns that could differ, to messages of about 256 kB: a line of JSON, then rows in the
+-- transaction sees them and with their stored generated columns, to messages of about 256 kB: a line of JSON, then rows in the
 -- text form of records. Afterwards each region has exactly these rows. With online,
 -- readers there are not blocked meanwhile.
 CREATE OR REPLACE FUNCTION quorate.send_contents(relation oid, online boolean DEFAULT false) RETURNS void

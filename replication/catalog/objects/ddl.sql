@@ -238,6 +238,7 @@ BEGIN
     -- CASCADE may take a key's column, and no event reports that table as altered. An earlier version would leave its identity.
     PERFORM quorate.identify(array_agg(d.objid)) FROM pg_event_trigger_dropped_objects() d WHERE d.objsubid > 0 AND NOT d.original
      HAVING count(*) > 0 AND (SELECT l.level FROM quorate.level l) >= /* catalog.LevelValues */;
+    PERFORM quorate.fit_reports(d.objid) FROM (SELECT DISTINCT d.objid FROM pg_event_trigger_dropped_objects() d WHERE d.objsubid > 0) d;
     IF quorate.is_replay() THEN
         PERFORM quorate.remember_dropped();
     ELSE
@@ -267,25 +268,32 @@ END $$;
 -- with quorate.ddl. (entry.CommandPrefix); content is a JSON object. The message is
 -- authenticated with a key that only this database has, because any user can send
 -- messages.
+--
+-- It may run for each row of a load. So it has no settings of its own, and goes past the wrapper of pg_logical_emit_message, whose
+-- padding it repeats. The key must stay in expressions without a query, and out of PERFORM: every role may turn on debug_print_plan,
+-- and only the plan of a query has the values of variables. The condition on only_row spares a session with enable_seqscan off
+-- a plan that seems so costly that it is compiled.
 CREATE OR REPLACE FUNCTION quorate.send(prefix text, content text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
-SET debug_print_plan = off AS $$ -- every role may turn it on, and a plan has the values of variables
+LANGUAGE plpgsql AS $$
 DECLARE
-    signer   CONSTANT bigint := pg_current_xact_id()::text; -- before the key is read: see quorate.former_key
-    key      bytea;
-    replacer bigint;
+    signer   CONSTANT pg_catalog.text := pg_catalog.pg_current_xact_id()::pg_catalog.text; -- before the key is read: see quorate.former_key
+    key      pg_catalog.bytea;
+    replacer pg_catalog.xid;
+    written  pg_catalog.pg_lsn;
 BEGIN
-    IF current_setting('quorate.tag', true) <> '' AND prefix <> 'quorate.tag' AND current_setting('quorate.announced', true) <> signer::text THEN
+    IF pg_catalog.current_setting('quorate.tag', true) OPERATOR(pg_catalog.<>) '' AND prefix OPERATOR(pg_catalog.<>) 'quorate.tag'
+       AND pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.<>) signer THEN
         -- The transaction may commit without an announcement. The gateway must not take its entry for that of a later one.
-        PERFORM quorate.tell_gateway(/* sqlnotice.TagSent */, signer::text);
+        PERFORM quorate.tell_gateway(/* sqlnotice.TagSent */, signer);
         PERFORM quorate.send_tag();
     END IF;
-    SELECT i.ddl_key, i.xmax::text INTO key, replacer FROM quorate.identity i;
-    IF replacer <> 0 AND current_setting('transaction_isolation') <> 'read committed' THEN
-        PERFORM quorate.refuse_replaced_key(signer, replacer);
+    SELECT i.ddl_key, i.xmax INTO key, replacer FROM quorate.identity i WHERE i.only_row;
+    IF replacer OPERATOR(pg_catalog.<>) '0'::pg_catalog.xid AND pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.<>) 'read committed' THEN
+        PERFORM quorate.refuse_replaced_key(signer::bigint, replacer::pg_catalog.text::bigint);
     END IF;
-    PERFORM pg_logical_emit_message(true, prefix, '{"mac": "'
-        || encode(sha256(key || sha256(key || convert_to(content, 'UTF8'))), 'hex') || '", ' || substr(content, 2));
+    written := pg_catalog.quorate_pg_logical_emit_message(true, prefix, pg_catalog.concat('{"mac": "', pg_catalog.encode(pg_catalog.sha256(pg_catalog.byteacat(key,
+        pg_catalog.sha256(pg_catalog.byteacat(key, pg_catalog.convert_to(content, 'UTF8'))))), 'hex'), '", ') OPERATOR(pg_catalog.||) pg_catalog.substr(content, 2));
+    written := pg_catalog.quorate_pg_logical_emit_message(true, 'quorate.local.padding'::pg_catalog.text, ''::pg_catalog.text);
 END $$;
 
 -- with_session_user names the role that has logged in where a command says SESSION_USER

@@ -338,7 +338,7 @@ CREATE OR REPLACE FUNCTION quorate.loosen(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     UPDATE pg_trigger t SET tgisinternal = false
-     WHERE t.tgrelid = relation AND t.tgname ~ '^quorate_(?:fence|row|brake|generated(?:_old|_all)?|hashed_\d+)$' AND t.tgisinternal;
+     WHERE t.tgrelid = relation AND t.tgname ~ '^quorate_(?:fence|row|brake|generated(?:_old|_proved|_all)?|hashed_\d+)$' AND t.tgisinternal;
     IF FOUND THEN
         PERFORM set_config('quorate.loose', concat(current_setting('quorate.loose', true), ' ', relation::oid), true);
     END IF;

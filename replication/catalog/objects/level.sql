@@ -29,10 +29,15 @@ SELECT quorate.require_binary();
 -- this transaction.
 CREATE OR REPLACE FUNCTION quorate.raise_level(raised integer) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    former CONSTANT integer := (SELECT l.level FROM quorate.level l);
 BEGIN
     UPDATE quorate.level SET level = raised WHERE level < raised;
     IF FOUND AND NOT quorate.is_replay() THEN
         PERFORM quorate.send('quorate.ddl.level', jsonb_build_object('level', raised)::text);
+    END IF;
+    IF /* catalog.LevelAllGenerated */ BETWEEN former + 1 AND raised THEN
+        PERFORM quorate.report_at_level();
     END IF;
     PERFORM quorate.require_binary(), quorate.watch_types(), quorate.watch_drops(), quorate.watch_long_commands(), quorate.guard_enums(), quorate.wrap_at_level(), quorate.hide_from_dumps();
 END $$;

@@ -241,10 +241,12 @@ BEGIN
 END $$;
 
 -- row_effects returns what a command has stored in existing rows: the effects for its message, and the tables whose rows follow that.
+-- Only a change of type checks a foreign key again, so without one all these tables are emptied first.
 CREATE OR REPLACE FUNCTION quorate.row_effects(caller jsonb, statement text, rewritten text, OUT effects jsonb, OUT refills oid[])
 LANGUAGE plpgsql AS $$
 DECLARE
     computed oid[];
+    kept     oid;
 BEGIN
     effects := '{}';
     IF statement ~* '\madd\M(?!\s+(?:constraint|value)\M[^,]*$)' COLLATE "C" THEN -- ALTER TYPE … CASCADE adds a column to the tables of that type
@@ -257,7 +259,12 @@ BEGIN
     END IF;
     IF rewritten <> '' THEN
         SELECT r.sent, r.computed INTO refills, computed FROM quorate.rewrite_results(rewritten, statement, quorate.path_of(caller)) r;
-        effects := effects || jsonb_strip_nulls(jsonb_build_object('empties', CASE WHEN refills IS NOT NULL THEN quorate.emptied_first(refills, false) END,
+        effects := effects || jsonb_strip_nulls(jsonb_build_object('empties', CASE WHEN refills IS NOT NULL THEN quorate.emptied_first(refills, NOT quorate.says(statement, '\mtype\M')) END,
             'computed', (SELECT jsonb_agg(quorate.table_name(c)) FROM unnest(computed) c)));
+        kept := (SELECT t FROM unnest(quorate.rewritten_tables(rewritten, 2 | 4)) t
+                  WHERE NOT coalesce(effects->'empties', '[]') @> jsonb_build_array(quorate.table_name(t)) LIMIT 1);
+    END IF;
+    IF effects <> '{}' OR rewritten <> '' THEN
+        PERFORM quorate.refuse_repeated_writes(statement, kept);
     END IF;
 END $$;
