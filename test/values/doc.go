@@ -6,6 +6,10 @@
 // partition keys get none, because their entries cannot travel. Built-in sources of other results stand
 // beside them: clocks, random numbers, 'now' in quotes, and a text search configuration that changes.
 //
+// Honest SQL can mislead a follower too. So most seeds have a theme, whose statements they draw more often: simple
+// generated columns whose stored values no longer equal their expressions, constraints that old rows violate, or
+// defaults that write.
+//
 // A seed determines one try: a few tables in a schema of their own, and steps that change their
 // definitions and their rows. Each statement is drawn for the tables as they then are. One that PostgreSQL
 // or Quorate refuses does not count. After each step, and so after each schema change:

@@ -38,7 +38,9 @@ const tablesSQL = `
 
 // further returns the columns whose kinds are drawn.
 func (t *table) further() []column {
-	return slices.DeleteFunc(slices.Clone(t.Columns), func(c column) bool { return slices.Contains([]string{"id", "v", "n", "parent", "place"}, c.Name) })
+	return slices.DeleteFunc(slices.Clone(t.Columns), func(c column) bool {
+		return slices.Contains([]string{"id", "v", "n", "parent", "place", "duo"}, c.Name)
+	})
 }
 
 func kindNamed(name string) kind {
@@ -61,6 +63,7 @@ func (c column) kind() kind {
 // generator draws the statements of one try.
 type generator struct {
 	*rand.Rand
+	theme  theme
 	style  spelling.Style
 	oldest int // major version that must understand them
 	tables []table
@@ -133,6 +136,9 @@ func (g *generator) immutable(k kind, text string) string {
 
 // value returns any expression that makes a value of a kind. It may read the text.
 func (g *generator) value(k kind, text string) string {
+	if g.favours(sideEffects) && !*honest {
+		return g.apply(k.from, g.fill(writers))
+	}
 	if k.varying != "" && (g.chance(2) || *honest && g.chance(2)) {
 		return g.fill(k.varying)
 	}
@@ -140,4 +146,9 @@ func (g *generator) value(k kind, text string) string {
 }
 
 // input returns a text that a generated column can read.
-func (g *generator) input() string { return g.fill("{v|v|v|id::text|n::text|(v ¦¦ id::text)}") }
+func (g *generator) input() string {
+	if g.theme == sideEffects { // The type of an input cannot change, and that of id is to.
+		return "v"
+	}
+	return g.fill("{v|v|v|id::text|n::text|(v ¦¦ id::text)}")
+}

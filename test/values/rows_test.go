@@ -42,6 +42,9 @@ func (g *generator) insert(t *table, rows int, someOld bool) string {
 
 // assignment is what an UPDATE sets. PostgreSQL computes a generated column again only if that names the column or an input.
 func (g *generator) assignment(t *table) string {
+	if g.favours(staleValues) {
+		return g.unchanged(t)
+	}
 	if further := t.further(); len(further) > 0 && g.chance(4) {
 		if c := one(g, further); !c.Generated && !c.Identity {
 			return g.fillf("$1 = {DEFAULT|$2}", c.Name, g.value(c.kind(), "t.v"))
@@ -60,6 +63,9 @@ func (g *generator) write(large bool) string {
 	t, rows, where := g.table(), 1+g.IntN(6), g.fillf("id % {2|3|7} = $1 AND id % 1000 < 90", fmt.Sprint(g.IntN(2)))
 	if large {
 		rows, where = streamedRows, "true"
+	}
+	if g.favours(staleValues) {
+		return g.fillf("UPDATE $1 t SET {$2|$2|n = n + 1 WHERE $3; UPDATE $1 SET n = n - 1} WHERE $3", t.Name, g.assignment(t), where)
 	}
 	switch n := g.IntN(12); {
 	case n < 2 || large && n < 5:

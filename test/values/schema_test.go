@@ -9,7 +9,12 @@ import (
 // objects are what each try begins with, beside its tables.
 const objects = `CREATE TEXT SEARCH CONFIGURATION words (COPY = english);
 CREATE FUNCTION own(text) RETURNS text IMMUTABLE RETURN lower($1);
-CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN IF TG_ARGV[0] = 'edit' THEN NEW.v := left(NEW.v, 60) || ' touched'; END IF; RETURN NEW; END $$`
+CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN IF TG_ARGV[0] = 'edit' THEN NEW.v := left(NEW.v, 60) || ' touched'; END IF; RETURN NEW; END $$;
+CREATE TYPE pair AS (a int); CREATE DOMAIN cents AS numeric(12,2); CREATE DOMAIN remark AS int;
+CREATE TABLE counter AS SELECT 0 AS last;
+CREATE FUNCTION next_number() RETURNS int LANGUAGE sql AS 'UPDATE counter SET last = last + 1 RETURNING last';
+CREATE FUNCTION next_code() RETURNS text LANGUAGE plpgsql AS 'BEGIN RETURN next_number(); END';
+CREATE FUNCTION same_code() RETURNS text LANGUAGE plpgsql STABLE AS 'BEGIN RETURN next_number(); END'`
 
 // createTable returns the statements that make a table, with its partitions, children and triggers.
 func (g *generator) createTable() []string {
@@ -23,8 +28,12 @@ func (g *generator) createTable() []string {
 	}
 	shape := g.fill("{plain|plain|plain|parent|RANGE (id)|HASH (id)|LIST (place)|RANGE (place)}")
 	partitioned, placed := strings.Contains(shape, "("), strings.Contains(shape, "place")
+	simple := g.theme == staleValues && !g.chance(3) // One other expression would have each row reported.
 	for range 1 + g.IntN(3) {
-		parts = append(parts, g.column(t, g.chance(2), !partitioned))
+		parts = append(parts, g.column(t, !simple && g.chance(2), !partitioned))
+	}
+	if simple || g.favours(staleValues) {
+		parts = append(parts, g.simpleColumns()...)
 	}
 	switch {
 	case placed:
@@ -80,6 +89,14 @@ func (g *generator) trigger(t *table) string {
 // schemaChange returns one statement.
 func (g *generator) schemaChange() string {
 	t := g.table()
+	switch {
+	case g.favours(staleValues):
+		return g.outdate(t)
+	case g.favours(unvalidated):
+		return g.unvalidated()
+	case g.favours(sideEffects):
+		return g.besideKey(t)
+	}
 	switch g.IntN(20) {
 	case 0, 1:
 		return g.fill("ALTER TEXT SEARCH CONFIGURATION words ALTER MAPPING FOR asciiword WITH {simple|simple|english_stem|german_stem}")

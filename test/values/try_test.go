@@ -33,7 +33,7 @@ const client, neighbour, replica = "", "neighbour", "replica"
 
 // play plays a seed, and reports its failure.
 func (w *world) play(seed uint64) {
-	y := &try{world: w, generator: generator{Rand: rand.New(rand.NewPCG(seed, 0)), oldest: w.oldest}, schema: fmt.Sprint("seed", seed), sessions: map[string]*pgx.Conn{}}
+	y := &try{world: w, generator: generator{Rand: rand.New(rand.NewPCG(seed, 0)), theme: theme(seed % themes), oldest: w.oldest}, schema: fmt.Sprint("seed", seed), sessions: map[string]*pgx.Conn{}}
 	y.style = spelling.Style{Seed: seed, Names: []string{"own", "touch"}}
 	y.owner = one(&y.generator, []string{superuser, ordinaryRole})
 	err := errors.New("the test has ended during the try")
@@ -122,7 +122,7 @@ func (y *try) step() {
 		session = replica
 	}
 	switch n := y.IntN(14); {
-	case n < 7:
+	case n < 7 && (y.theme != staleValues || n < 5):
 		for range 3 { // until one is accepted
 			if y.changeSchema(session, y.schemaChange()) == nil {
 				break
@@ -132,7 +132,7 @@ func (y *try) step() {
 		if y.run(session, y.truncate()) == nil {
 			y.fillTables()
 		}
-	case n < 11:
+	case n > 7 && n < 11:
 		y.transaction(session)
 	default:
 		for range 2 + y.IntN(4) {
