@@ -45,8 +45,8 @@ var policies = [causes]policy{
 	Stall:         {barred: Silent | Unable | Slow},
 	Drain:         {barred: Silent | Drained, worse: Differs, planned: true},
 	HandBack:      {barred: Silent | Differs | Drained | Newer | Resting, worse: AtRisk, planned: true},
-	Backlog:       {barred: Silent | Unable | Behind, worse: Differs | Newer},
-	SlowPromotion: {barred: Silent | Unable | Behind | Slow, worse: Differs | Newer},
+	Backlog:       {barred: Silent | Unable | Behind, worse: Differs | Newer | AtRisk},
+	SlowPromotion: {barred: Silent | Unable | Behind | Slow, worse: Differs | Newer | AtRisk},
 }
 
 // Decision says whether a leader gives way, and to whom.

@@ -9,7 +9,7 @@ import (
 	"quorate/paxosgroup"
 )
 
-var handicaps = []Handicaps{Resting, Slow, AtRisk, Behind, Newer, Drained, Unable, Differs, Silent}
+var handicaps = []Handicaps{Resting, Slow, Behind, AtRisk, Newer, Drained, Unable, Differs, Silent}
 
 func names(regions []Region) string {
 	var all []string
@@ -28,7 +28,7 @@ func names(regions []Region) string {
 //	none   it is no successor, and the leader gives way all the same
 func TestEveryCauseAgainstEveryHandicap(t *testing.T) {
 	table := [causes]string{
-		//              Resting Slow AtRisk Behind Newer Drained Unable Differs Silent
+		//              Resting Slow Behind AtRisk Newer Drained Unable Differs Silent
 		Failure:       "last    last last   last   last  last    last   last    none",
 		LostServer:    "last    last last   last   last  last    last   last    none",
 		Stop:          "last    last last   last   last  last    first  last    none",
@@ -36,9 +36,9 @@ func TestEveryCauseAgainstEveryHandicap(t *testing.T) {
 		FullDisk:      "last    last last   last   last  last    first  last    stay",
 		Stall:         "last    stay last   last   last  last    stay   only    stay",
 		Drain:         "last    last last   last   last  stay    first  stay    stay",
-		HandBack:      "stay    last stay   last   stay  stay    first  stay    stay",
-		Backlog:       "last    last last   stay   stay  last    stay   stay    stay",
-		SlowPromotion: "last    stay last   stay   stay  last    stay   stay    stay",
+		HandBack:      "stay    last last   stay   stay  stay    first  stay    stay",
+		Backlog:       "last    last stay   stay   stay  last    stay   stay    stay",
+		SlowPromotion: "last    stay stay   stay   stay  last    stay   stay    stay",
 	}
 	type outcome struct {
 		besideSound, alone string

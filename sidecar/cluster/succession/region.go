@@ -23,8 +23,8 @@ type Handicaps uint16
 const (
 	Resting Handicaps = 1 << iota // it gave way for a stall not long ago
 	Slow                          // one of its proofs was late not long ago
-	AtRisk                        // its server has a fault that may stop it later, or that keeps clients out
 	Behind                        // it has a backlog to apply before it can take writes
+	AtRisk                        // its server has a fault that may stop it later, or that keeps clients out
 	Newer                         // it runs a newer major version, whose statements may stop the replay of other regions
 	Drained                       // an operator has taken it out of service
 	Unable                        // it has said that it cannot lead now
@@ -34,7 +34,7 @@ const (
 
 // predicates complete a sentence that begins with a region's name, in the order of the handicaps.
 var predicates = [...]string{
-	"gave way for a stall not long ago", "is slow", "has a server at risk", "is behind", "runs a newer major version", "is drained",
+	"gave way for a stall not long ago", "is slow", "is behind", "has a server at risk", "runs a newer major version", "is drained",
 	"cannot lead now", "differs from the leader", "does not answer",
 }
 
