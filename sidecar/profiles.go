@@ -1,11 +1,13 @@
 package sidecar
 
 import (
+	"context"
 	"slices"
 	"time"
 
 	"quorate/sidecar/checks/profile"
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/admission"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/health"
 )
@@ -14,6 +16,7 @@ import (
 func (p *process) newProfileKeeper() *profile.Keeper {
 	return profile.New(profile.Config{
 		Region: p.cfg.Region, DataDir: p.cfg.DataDir, Intended: p.cfg.Postgres.IntendedDifferences, Server: p.db, Dial: p.peers.Conn, Logger: p.log,
+		Rules: func(ctx context.Context) (*admission.Rules, error) { return p.gateway.Local().Rules(ctx) },
 		Others: func() []string {
 			return p.cfg.Names(func(r config.Region) bool { return r.HasDatabase() && r.Name != p.cfg.Region })
 		},

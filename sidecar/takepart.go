@@ -133,7 +133,8 @@ func (p *process) serve(ctx context.Context, id cluster.Identity, engine *consen
 			p.recovery.Register(server)
 			parts.register(server)
 			sidecarpb.RegisterRecordsServer(server, p.back.records())
-			sidecarpb.RegisterEnrollmentServer(server, &cluster.Enrollment{Records: parts.records, Database: p.back.Gateway().Database, TransactionID: p.transactionIDToReach})
+			sidecarpb.RegisterEnrollmentServer(server, &cluster.Enrollment{Records: parts.records, Database: p.back.Gateway().Database, TransactionID: p.transactionIDToReach,
+				HBALines: p.linesToShare})
 			p.gateway.Register(server)
 			p.profiles.Register(server)
 			if p.ids != nil {
@@ -147,6 +148,7 @@ func (p *process) serve(ctx context.Context, id cluster.Identity, engine *consen
 	g.Go(func() error { return watch.Run(ctx, parts.region.Health()) })
 	g.Go(func() error { return p.diagnose.WatchRates(ctx) })
 	g.Go(func() error { return p.profiles.Run(ctx, parts.region.Connected) })
+	g.Go(func() error { return p.watchAdmission(ctx, parts) })
 	g.Go(func() error { return p.proveSchema(ctx, parts) })
 	g.Go(func() error { return parts.watchRegions(ctx, p.back.events) })
 	g.Go(func() error { return p.recovery.Run(ctx, p.slots, parts.region) })

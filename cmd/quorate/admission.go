@@ -2,7 +2,11 @@ package main
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"io"
 	"log/slog"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -20,4 +24,43 @@ func admissionProblems(ctx context.Context, conn *pgx.Conn, cfg *config.Config) 
 	}
 	defer db.Close()
 	return db.AdmissionProblems(ctx, conn, admission.Setup{Enforced: cfg.EnforcePgHBA, Exposed: cfg.GatewayIsExposed(), Passwords: true})
+}
+
+// readRules takes note of the server's pg_hba.conf. A file with an error counts as empty, and is among what the server lacks.
+func (in *initial) readRules(ctx context.Context, conn *pgx.Conn) error {
+	rules, err := admission.Read(ctx, conn)
+	if _, unknown := errors.AsType[*admission.UnknownError](err); unknown {
+		return nil
+	}
+	if err == nil {
+		in.rules = *rules
+	}
+	return err
+}
+
+// enforces reports whether the new cluster begins with enforce_pg_hba. Under a file that admits no other machine, that
+// would lock all applications out.
+func (in *initial) enforces() bool { return in.founds && in.rules.AdmitsOthers() }
+
+// tellAdmission says whom the gateways of a new cluster will admit.
+func (in *initial) tellAdmission(log io.Writer) {
+	if in.enforces() {
+		fmt.Fprintln(log, "-- enforce_pg_hba is on: the gateway admits a client by its own line of pg_hba.conf, and quorate check names the lines that it cannot follow")
+		return
+	}
+	fmt.Fprintln(log, "-- enforce_pg_hba is off, because pg_hba.conf admits no other machine: the gateway will admit, from any address, every role with a SCRAM password that may log in from this machine")
+	fmt.Fprintln(log, "-- to limit that, add a line for your applications in every region, and run: paxosctl cluster set enforce_pg_hba=true")
+}
+
+// tellLackingLines prints those of the cluster's lines that this server does not have.
+func (in *initial) tellLackingLines(log io.Writer, theirs []string) {
+	own := in.rules.Shared()
+	lacking := slices.DeleteFunc(slices.Clone(theirs), func(line string) bool { return slices.Contains(own, line) })
+	if len(lacking) == 0 {
+		return
+	}
+	fmt.Fprintln(log, "-- pg_hba.conf lacks these lines of the cluster, and decides about the applications when this region leads. Add them as the other regions have them, and reload:")
+	for _, line := range lacking {
+		fmt.Fprintln(log, "--  ", line)
+	}
 }

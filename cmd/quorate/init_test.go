@@ -38,6 +38,9 @@ func TestInit(t *testing.T) {
 	if cfg.Region != "r2" || cfg.Listen.Peer != "10.2.0.5:7460" || len(cfg.Regions) != 3 {
 		t.Errorf("the file says %+v", cfg)
 	}
+	if cfg.EnforcePgHBA || !strings.Contains(out, "the gateway will admit, from any address") {
+		t.Errorf("under a pg_hba.conf that admits no other machine, enforce_pg_hba is %t, and init says: %s", cfg.EnforcePgHBA, out)
+	}
 	conn, err := connect(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -59,7 +62,13 @@ func TestInit(t *testing.T) {
 		t.Errorf("with two databases: %v", err)
 	}
 	postgrestest.Exec(t, postgrestest.Connect(t, server, "other"), "CREATE TABLE t ()")
+	if err := os.WriteFile(filepath.Join(server.DataDir(), "pg_hba.conf"), []byte("host all all 127.0.0.1/32 trust\nhost other all 10.9.0.0/24 md5\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	out, _ = initialise("--dsn", server.DSN("other"), "--out", file+"2")
+	if cfg, err := config.Load(file + "2"); err != nil || !cfg.EnforcePgHBA {
+		t.Errorf("enforce_pg_hba is off although a line admits another machine: %v", err)
+	}
 	if !strings.Contains(out, `-- the cluster replicates "other" as its first database, and also "Shop & more"`) || strings.Contains(out, "holds tables") {
 		t.Errorf("with the first of two named: %s", out)
 	}

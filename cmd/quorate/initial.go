@@ -22,6 +22,7 @@ import (
 	"quorate/sidecar/cluster/neighbours"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/host/credentials"
+	"quorate/sidecar/postgres/admission"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/status/machine"
 	"quorate/sidecar/status/site"
@@ -42,6 +43,7 @@ type initial struct {
 	transactionID                 uint64            // that the server must reach before the region can lead; 0: not known
 
 	server preflight.ServerInfo // as ask has found it
+	rules  admission.Rules      // the same
 
 	at    site.Site
 	out   string // empty: stdout
@@ -172,6 +174,9 @@ func (in *initial) examine(ctx context.Context, log io.Writer, database string) 
 	if in.founds && len(in.server.Further) > 0 {
 		fmt.Fprintln(log, "--", replicated(in.server))
 	}
+	if in.founds {
+		in.tellAdmission(log)
+	}
 	return lacking, in.reachCounter(ctx, log)
 }
 
@@ -214,6 +219,9 @@ func (in *initial) ask(ctx context.Context, log io.Writer, database string) ([]p
 		return lacking, err
 	}
 	in.server = info
+	if err := in.readRules(ctx, conn); err != nil {
+		return nil, fmt.Errorf("read pg_hba.conf: %w", err)
+	}
 	advice, err := preflight.Advice(ctx, conn, len(info.Further)+1)
 	return withAdvice(lacking, advice), err
 }
@@ -355,6 +363,9 @@ listen:
 	}
 	if len(in.inherited) > 0 {
 		fmt.Fprintf(&b, "\n# As in the other regions.\n%s", in.inherited)
+	}
+	if in.enforces() {
+		b.WriteString("\n# The gateway admits a client by its own line of pg_hba.conf.\nenforce_pg_hba: true\n")
 	}
 	b.WriteString("\n# Regions and shared settings are changed with paxosctl member and paxosctl cluster.\ncluster_record: true\n")
 	if in.founds {

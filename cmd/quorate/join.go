@@ -165,6 +165,7 @@ func (j *joiner) run(cmd *cobra.Command) error {
 		if err := tellLacking(log, lacking); err != nil {
 			return err
 		}
+		j.tellLackingLines(log, reply.HbaLines)
 	}
 	if err := j.makeDirectory(); err != nil {
 		return err

@@ -93,7 +93,7 @@ const missingCertificates = `ARRAY(SELECT concat('ssl is on, and ', name, ' name
 func checkEdits(ctx context.Context, conn *pgx.Conn, add addProblem) error {
 	var faults []string
 	err := conn.QueryRow(ctx, `SELECT ARRAY(SELECT concat(coalesce(to_jsonb(r)->>'file_name', current_setting('hba_file')), ':', line_number, ': ', error)
-		FROM pg_hba_file_rules r WHERE error IS NOT NULL LIMIT $1)`, errorsMax).Scan(&faults)
+		FROM pg_hba_file_rules r WHERE type IS NULL LIMIT $1)`, errorsMax).Scan(&faults) // a line that only cannot match has an error too, and is loaded
 	if err == nil { // the server would go on without this file, and so without its synchronous standby
 		_, err = conn.Exec(ctx, "SELECT pg_read_binary_file('postgresql.auto.conf', 0, 1, true)")
 	}

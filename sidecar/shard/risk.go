@@ -9,8 +9,9 @@ import (
 type risk struct {
 	mu        sync.Mutex    // no other lock is taken while it is held
 	on        bool          // this region's server has such a fault
+	closed    bool          // its pg_hba.conf would keep the applications out
 	differing []string      // the regions whose databases were found to differ from their leader's
-	next      chan struct{} // closed when either changes; nil if nobody waits for that
+	next      chan struct{} // closed when one of these changes; nil if nobody waits for that
 }
 
 // SetAtRisk has this region campaign only after the others have had their chance, or ends that.
@@ -20,6 +21,17 @@ func (set *Set) SetAtRisk(on bool) {
 	defer r.mu.Unlock()
 	if on != r.on {
 		r.on = on
+		r.announce()
+	}
+}
+
+// SetAdmitsNoOthers is SetAtRisk for a server that admits no other machine, while the leader's does.
+func (set *Set) SetAdmitsNoOthers(closed bool) {
+	r := &set.risk
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if closed != r.closed {
+		r.closed = closed
 		r.announce()
 	}
 }
@@ -53,7 +65,7 @@ func (r *risk) differs(region string) bool {
 func (r *risk) is() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.on
+	return r.on || r.closed
 }
 
 func (r *risk) changed() <-chan struct{} {

@@ -25,7 +25,7 @@ var publicOptions = strings.Fields(`clientcert clientname delegate_ident_mapping
 
 // readHBA returns the rules of pg_hba.conf. own are the addresses of this machine's interfaces.
 func readHBA(ctx context.Context, conn *pgx.Conn, own []net.Addr) ([]*profilepb.Rule, error) {
-	rows, err := conn.Query(ctx, `SELECT error IS NOT NULL, concat_ws(' ', type, array_to_string(database, ','), array_to_string(user_name, ',')),
+	rows, err := conn.Query(ctx, `SELECT type IS NULL, concat_ws(' ', type, array_to_string(database, ','), array_to_string(user_name, ',')),
 		coalesce(address, ''), coalesce(netmask, ''), coalesce(auth_method, ''), coalesce(options, '{}') FROM pg_hba_file_rules LIMIT $1`, rulesMax)
 	if err != nil {
 		return nil, err

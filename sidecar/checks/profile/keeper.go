@@ -16,6 +16,7 @@ import (
 
 	"quorate/replication/pgsession"
 	"quorate/sidecar/checks/profile/profilepb"
+	"quorate/sidecar/postgres/admission"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/sidecar/status/health"
@@ -40,6 +41,7 @@ type Config struct {
 	Server   *pgserver.Server // nil in a region without a database, which only hears the others
 	Others   func() []string  // the other regions that have a database
 	Voter    func(region string) bool
+	Rules    func(context.Context) (*admission.Rules, error) // renews the copy of the rules in force; may be nil
 	Dial     func(region string) (*grpc.ClientConn, error)
 	Logger   *slog.Logger
 }
@@ -115,6 +117,9 @@ func (k *Keeper) look(ctx context.Context) error {
 			return err
 		}
 		read, err := readConfiguration(ctx, conn)
+		if err == nil {
+			read.AdmitsOthers, err = k.admitsOthers(ctx)
+		}
 		if err == nil {
 			k.configured, k.configuration = m.configured, read
 		}

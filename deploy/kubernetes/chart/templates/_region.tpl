@@ -36,6 +36,11 @@ quorate.region is what every template begins with: the values with this region's
 {{- /* helm upgrade --reuse-values brings the defaults of the earlier chart, which may lack these. */ -}}
 {{- $_ = set $r "antiAffinity" ($r.antiAffinity | default "preferred") -}}
 {{- $_ = set $r "awaitSeconds" ($r.awaitSeconds | default 240) -}}
+{{- /* A first installation enforces pg_hba.conf. An upgrade keeps what the region had, so that it locks nobody out. */ -}}
+{{- $installed := lookup "v1" "ConfigMap" .Release.Namespace "quorate" | dig "data" "region.yaml" "" | fromYaml -}}
+{{- if and (not (hasKey ($r.config | default dict) "enforce_pg_hba")) (or .Release.IsInstall $installed.enforce_pg_hba) -}}
+  {{- $_ = set $r "config" (set ($r.config | default dict) "enforce_pg_hba" true) -}}
+{{- end -}}
 {{- toJson $r -}}
 {{- end -}}
 

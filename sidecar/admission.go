@@ -1,0 +1,53 @@
+package sidecar
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"quorate/sidecar/host/config"
+	"quorate/sidecar/status/health"
+	"quorate/tick"
+)
+
+// admissionEvery is the interval at which a region compares itself with a leader that may be a new one.
+const admissionEvery = 5 * time.Second
+
+// watchAdmission counts this region as at risk while it would refuse all applications on other machines if it led.
+func (p *process) watchAdmission(ctx context.Context, parts *parts) error {
+	closed := func() (leader string, is bool) {
+		now, leader := p.cfg.Current(), parts.main.TermRegion()
+		return leader, now.EnforcePgHBA && now.Own().Kind != config.KindLearner && p.profiles.AdmitsNoOthers(leader)
+	}
+	parts.region.Health().AddSource(func(_ string, _ time.Time, r *health.Report) {
+		if leader, is := closed(); is {
+			r.Add(health.ServerAtRisk, health.Of(
+				fmt.Sprintf("the pg_hba.conf in force here admits no other machine, and that of the leader %s does: applications would be refused if this region led", leader),
+				fmt.Sprintf("SELECT pg_reload_conf(); -- after you have copied the lines for your applications from pg_hba.conf of region %s", leader)))
+		}
+	})
+	for {
+		profiles, settings := p.profiles.Changed(), p.cfg.Changed()
+		_, is := closed()
+		parts.region.Shards().SetAdmitsNoOthers(is)
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-profiles:
+		case <-settings:
+		case <-tick.After(admissionEvery):
+		}
+	}
+}
+
+// linesToShare returns the lines of pg_hba.conf that a new region needs.
+func (p *process) linesToShare(ctx context.Context) []string {
+	if !p.cfg.Current().EnforcePgHBA {
+		return nil
+	}
+	rules, err := p.gateway.Local().Rules(ctx)
+	if err != nil {
+		return nil // HEALTH names the new region if it admits no other machine
+	}
+	return rules.Shared()
+}
