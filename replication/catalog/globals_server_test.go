@@ -2,6 +2,7 @@ package catalog_test
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -67,6 +68,22 @@ func TestGlobalsOfTheServer(t *testing.T) {
 		expect(t, limit, "-1")
 		expect(t, settings, "only_here{work_mem=7MB}")
 		expect(t, reads, "(f,f)")
+	})
+	t.Run("security labels come with their level", func(t *testing.T) {
+		// The server has no provider of labels, so these statements write what SECURITY LABEL would.
+		const labels = "SELECT coalesce(string_agg(concat_ws(' ', objname, provider, label), ', ' ORDER BY objname, provider), '') FROM pg_seclabels"
+		replicate(t, "INSERT INTO pg_shseclabel VALUES ('clerk'::regrole, 'pg_authid'::regclass, 'anon', 'MASKED'), ('clerk'::regrole, 'pg_authid'::regclass, 'other', 'it''s')",
+			"INSERT INTO pg_shseclabel SELECT oid, tableoid, 'anon', 'TABLESAMPLE' FROM pg_database WHERE datname = 'app'", "COMMENT ON ROLE clerk IS 'sends a state'")
+		expect(t, labels, "")
+		postgrestest.Exec(t, own, fmt.Sprint("UPDATE quorate.level SET level = ", catalog.LevelLabels))
+		replicate(t)
+		expect(t, labels, "app anon TABLESAMPLE, clerk anon MASKED, clerk other it's")
+		replicate(t, "DO $$ BEGIN FOR i IN 1..70 LOOP EXECUTE 'CREATE ROLE many_' || i; END LOOP; END $$") // from now on only changed roles are sent
+		replicate(t, "UPDATE pg_shseclabel SET label = 'changed' WHERE provider = 'other'", "DELETE FROM pg_shseclabel WHERE provider = 'anon'")
+		expect(t, labels, "clerk other changed")
+		replicate(t, "DELETE FROM pg_shseclabel", "DO $$ BEGIN FOR i IN 1..70 LOOP EXECUTE 'DROP ROLE many_' || i; END LOOP; END $$")
+		expect(t, labels, "")
+		postgrestest.Exec(t, own, "UPDATE quorate.level SET level = 6")
 	})
 	t.Run("a predefined role loses its rights", func(t *testing.T) {
 		const rights = "has_database_privilege('pg_monitor', 'app', 'CREATE'), has_parameter_privilege('pg_monitor', 'log_statement', 'SET')"

@@ -21,6 +21,7 @@ var levelNames = map[string]int{
 	"LevelAllGenerated":  LevelAllGenerated,
 	"LevelAdmission":     LevelAdmission,
 
+	"LevelLabels":        LevelLabels,
 	"LevelOrigins":       LevelOrigins,
 	"LevelPrivateTables": LevelPrivateTables,
 }

@@ -22,11 +22,11 @@ func IsUnreadable(err error) bool {
 	return ok && pg.Code == "22021"
 }
 
-// sharedText names one text in a shared catalog: a name, a comment or a setting.
+// sharedText names one text in a shared catalog: a name, a comment, a label or a setting.
 type sharedText struct {
 	kind    string
 	id, sub uint32
-	setting string // its name
+	setting string // its name, or the provider of a label
 }
 
 // SharedTexts are the texts of the shared catalogs at one time.
@@ -39,6 +39,8 @@ const listSharedTexts = `WITH local AS (SELECT oid FROM pg_database WHERE encodi
 	UNION ALL SELECT 'database', oid, 0, namesend(datname) FROM pg_database
 	UNION ALL SELECT 'parameter', oid, 0, textsend(parname) FROM pg_parameter_acl
 	UNION ALL SELECT 'comment', objoid, classoid, textsend(description) FROM pg_shdescription
+		WHERE classoid = 'pg_authid'::regclass OR classoid = 'pg_database'::regclass AND objoid NOT IN (TABLE local)
+	UNION ALL SELECT 'label', objoid, classoid, textsend(provider || '=' || label) FROM pg_shseclabel
 		WHERE classoid = 'pg_authid'::regclass OR classoid = 'pg_database'::regclass AND objoid NOT IN (TABLE local)
 	UNION ALL SELECT 'setting', setrole, setdatabase, textsend(v) FROM pg_db_role_setting, unnest(setconfig) v WHERE setrole <> 0 OR setdatabase NOT IN (TABLE local)`
 
@@ -53,7 +55,7 @@ func readSharedTexts(ctx context.Context, conn *pgx.Conn) (SharedTexts, error) {
 	var text []byte
 	rows, _ := conn.Query(ctx, listSharedTexts)
 	_, err := pgx.ForEachRow(rows, []any{&at.kind, &at.id, &at.sub, &text}, func() error {
-		if at.setting = ""; at.kind == "setting" {
+		if at.setting = ""; at.kind == "setting" || at.kind == "label" {
 			at.setting, _, _ = strings.Cut(string(text), "=")
 		}
 		texts[at] = string(text)
@@ -148,6 +150,10 @@ func (at sharedText) restore(ctx context.Context, conn *pgx.Conn, text []byte, o
 		case "comment":
 			run("DELETE FROM pg_shdescription WHERE objoid = $1 AND classoid = $2 AND $3::text IS NULL", at.id, at.sub, old)
 			run("UPDATE pg_shdescription SET description = $3 WHERE objoid = $1 AND classoid = $2", at.id, at.sub, old)
+		case "label":
+			const label = " WHERE objoid = $1 AND classoid = $2 AND provider = $3"
+			run("DELETE FROM pg_shseclabel"+label+" AND $4::text IS NULL", at.id, at.sub, at.setting, old)
+			run("UPDATE pg_shseclabel SET label = substr($4, length(provider) + 2)"+label, at.id, at.sub, at.setting, old)
 		case "setting":
 			run(`UPDATE pg_db_role_setting SET setconfig = array_remove(ARRAY(SELECT CASE textsend(v) WHEN $3 THEN $4 ELSE v END FROM unnest(setconfig) v), NULL)
 				WHERE setrole = $1 AND setdatabase = $2`, at.id, at.sub, text, old)

@@ -9,6 +9,9 @@ import (
 // leader's would set back. That leaves out the server's own roles, and those named local.
 func Differs(a, b State, local []string, withoutRoles bool) bool {
 	a, b = common(a, b)
+	if a.Labels == nil || b.Labels == nil {
+		a, b = a.withoutLabels(), b.withoutLabels()
+	}
 	return !reflect.DeepEqual(a.replicated(local, withoutRoles), b.replicated(local, withoutRoles))
 }
 

@@ -1,7 +1,9 @@
 // Package globals carries what a database needs and no event trigger tells of: roles
 // with their attributes and password verifiers, memberships, settings of roles and of
-// the database, its owner, grants and connection limit, grants on parameters, and the application's event
-// triggers. The leader puts the State into the log whenever it changed: of many roles only those that
+// the database, its owner, grants and connection limit, grants on parameters, security labels of roles and of the
+// database, and the application's event triggers.
+//
+// The leader puts the State into the log whenever it changed: of many roles only those that
 // have changed, but the whole State once in each term. Every other region makes its server equal to it by the differences.
 //
 // What always holds:
@@ -21,5 +23,5 @@
 //   - Verifiers are in no text: not in a statement, an error, a Problem or what a State
 //     prints. PostgreSQL is told to log no statement meanwhile.
 //
-// Left out: tablespaces, security labels, and of other databases all but the settings of roles.
+// Left out: tablespaces, and of other databases all but the settings of roles.
 package globals

@@ -97,8 +97,9 @@ func (p *planner) roles() {
 		if !equal(have.Comment, want.Comment) {
 			p.add("comment on role "+want.Name, "COMMENT ON ROLE "+quote(want.Name)+" IS "+literal(want.Comment))
 		}
+		p.labels("role "+want.Name, "pg_authid", "rolname", want.Name, have.Labels, want.Labels)
 		was := *have
-		was.Own, was.Comment = want.Own, want.Comment
+		was.Own, was.Comment, was.Labels = want.Own, want.Comment, want.Labels
 		if !reflect.DeepEqual(was, want) {
 			// Not with ALTER ROLE, whose text would contain the verifier, and which
 			// cannot remove VALID UNTIL.
@@ -460,6 +461,7 @@ func (p *planner) database() {
 	if !equal(p.want.Comment, p.have.Comment) {
 		p.add("comment on the database", "COMMENT ON "+on+" IS "+literal(p.want.Comment))
 	}
+	p.labels("the database", "pg_database", "datname", p.here, p.have.Labels, p.want.Labels)
 	p.privileges(on, p.have.Privileges, p.want.Privileges)
 }
 

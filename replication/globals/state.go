@@ -32,6 +32,8 @@ type State struct {
 	// QuorateSettings are like Settings, for settings such as quorate.commit. They are a list of their own,
 	// because earlier versions can neither send nor store them. nil: the sender is such a version.
 	QuorateSettings []Setting `json:"quorate_settings"`
+	// Labels are those of the database. They are nil below log level 15, and the labels of roles do not count then either.
+	Labels Labels `json:"labels"`
 
 	// Only is nil if the State is whole. Otherwise Roles, and the memberships and settings of roles, say
 	// nothing of roles with other names: see State.With. The log has partial States from level 8 on.
@@ -85,6 +87,7 @@ type Role struct {
 	ValidUntil      *string  `json:"valid_until"` // UTC
 	Verifier        Verifier `json:"verifier"`
 	Comment         *string  `json:"comment"`
+	Labels          Labels   `json:"labels,omitempty"`
 }
 
 // Verifier is the stored form of a password. It never prints its value.

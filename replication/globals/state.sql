@@ -25,8 +25,10 @@ SELECT jsonb_build_object(
             'name', r.rolname, 'own', r.own, 'superuser', r.rolsuper, 'inherit', r.rolinherit, 'createrole', r.rolcreaterole,
             'createdb', r.rolcreatedb, 'login', r.rolcanlogin AND NOT r.own, 'replication', r.rolreplication, 'bypassrls', r.rolbypassrls,
             'connection_limit', r.rolconnlimit, 'valid_until', r.rolvaliduntil AT TIME ZONE 'UTC',
-            'verifier', CASE WHEN NOT r.own THEN r.rolpassword END, 'comment', c.description)
-        ORDER BY r.rolname), '[]') FROM roles r LEFT JOIN pg_shdescription c ON c.objoid = r.oid AND c.classoid = 'pg_catalog.pg_authid'::regclass),
+            'verifier', CASE WHEN NOT r.own THEN r.rolpassword END, 'comment', c.description) || coalesce(l.labels, '{}')
+        ORDER BY r.rolname), '[]') FROM roles r LEFT JOIN pg_shdescription c ON c.objoid = r.oid AND c.classoid = 'pg_catalog.pg_authid'::regclass
+        LEFT JOIN (SELECT s.objoid, jsonb_build_object('labels', jsonb_object_agg(s.provider, s.label)) AS labels FROM pg_shseclabel s
+                    WHERE s.classoid = 'pg_catalog.pg_authid'::regclass GROUP BY s.objoid) l ON l.objoid = r.oid),
     'memberships', (SELECT coalesce(jsonb_agg(m.membership ORDER BY m.role, m.member, m.grantor), '[]') FROM memberships m WHERE NOT m.predefined),
     'settings', (SELECT coalesce(jsonb_agg(jsonb_build_object('role', s.rolname, 'here', s.setdatabase <> 0, 'values', s.setting) ORDER BY s.rolname, s.setdatabase), '[]')
         FROM settings s WHERE s.setdatabase IN (0, (SELECT h.oid FROM here h))),
@@ -47,6 +49,7 @@ SELECT jsonb_build_object(
         FROM pg_parameter_acl p, aclexplode(p.paracl) x LEFT JOIN pg_authid r ON r.oid = x.grantee WHERE x.grantee <> 10),
     'owner', (SELECT o.rolname FROM here h JOIN pg_authid o ON o.oid = h.datdba),
     'comment', (SELECT shobj_description(h.oid, 'pg_database') FROM here h),
+    'labels', (SELECT coalesce(jsonb_object_agg(s.provider, s.label), '{}') FROM here h JOIN pg_shseclabel s ON s.objoid = h.oid AND s.classoid = 'pg_catalog.pg_database'::regclass),
     'privileges', (SELECT coalesce(jsonb_agg(jsonb_build_object('grantor', (SELECT g.rolname FROM pg_authid g WHERE g.oid = x.grantor), 'privilege', x.privilege_type, 'grantee', coalesce(r.rolname, ''), 'option', x.is_grantable)
         ORDER BY r.rolname, x.privilege_type, x.grantor), '[]')
         FROM here h, aclexplode(coalesce(h.datacl, acldefault('d', h.datdba))) x LEFT JOIN pg_authid r ON r.oid = x.grantee),

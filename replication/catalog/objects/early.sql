@@ -32,7 +32,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     catalog regclass;
 BEGIN
-    FOREACH catalog IN ARRAY '{pg_authid,pg_auth_members,pg_db_role_setting,pg_database,pg_parameter_acl,pg_shdescription,pg_event_trigger}'::regclass[] LOOP
+    FOREACH catalog IN ARRAY '{pg_authid,pg_auth_members,pg_db_role_setting,pg_database,pg_parameter_acl,pg_shdescription,pg_shseclabel,pg_event_trigger}'::regclass[] LOOP
         IF pg_stat_get_xact_tuples_inserted(catalog) + pg_stat_get_xact_tuples_updated(catalog) + pg_stat_get_xact_tuples_deleted(catalog) > 0 THEN
             RETURN true;
         END IF;

@@ -330,16 +330,42 @@ BEGIN
     UPDATE pg_class c SET relhastriggers = true WHERE c.oid = relation;
 END $$;
 
+-- A row in loosened, which is deleted at once, has a trigger mark these triggers internal again just before the commit.
+CREATE UNLOGGED TABLE IF NOT EXISTS quorate.loosened (triggers oid[] NOT NULL);
+
+CREATE OR REPLACE FUNCTION quorate.fasten_at_commit() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    UPDATE pg_trigger t SET tgisinternal = true WHERE t.oid = ANY (NEW.triggers) AND NOT t.tgisinternal;
+    RETURN NULL;
+END $$;
+
+DO $$ BEGIN
+    IF NOT EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = 'quorate.loosened'::pg_catalog.regclass AND tgname = 'fasten_at_commit') THEN
+        CREATE CONSTRAINT TRIGGER fasten_at_commit AFTER INSERT ON quorate.loosened INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION quorate.fasten_at_commit();
+        ALTER TABLE quorate.loosened ENABLE ALWAYS TRIGGER fasten_at_commit;
+    END IF;
+END $$;
+
 -- loosen lets the owner of a table who is no superuser run ALTER TABLE … DISABLE
 -- TRIGGER ALL, which PostgreSQL refuses if a trigger is marked internal. The fence
 -- stays in force: before any other command of the session, fasten restores what this
--- one changed.
+-- one changed. Every role can call loosen, and can clear the setting by which fasten finds the
+-- table. So fasten_at_commit sees to it that no other session ever finds a loose fence.
 CREATE OR REPLACE FUNCTION quorate.loosen(relation regclass) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off AS $$ -- with which serializable transactions would conflict
+DECLARE
+    loose  oid[];
+    queued tid;
 BEGIN
-    UPDATE pg_trigger t SET tgisinternal = false
-     WHERE t.tgrelid = relation AND t.tgname ~ '^quorate_(?:fence|row|brake|generated(?:_old|_proved|_all)?|hashed_\d+)$' AND t.tgisinternal;
-    IF FOUND THEN
+    WITH changed AS (UPDATE pg_trigger t SET tgisinternal = false
+         WHERE t.tgrelid = relation AND t.tgname ~ '^quorate_(?:fence|row|brake|generated(?:_old|_proved|_all)?|hashed_\d+)$' AND t.tgisinternal RETURNING t.oid)
+    SELECT array_agg(c.oid) INTO loose FROM changed c;
+    IF loose IS NOT NULL THEN
+        SET CONSTRAINTS quorate.fasten_at_commit DEFERRED;
+        INSERT INTO quorate.loosened VALUES (loose) RETURNING ctid INTO queued;
+        DELETE FROM quorate.loosened l WHERE l.ctid = queued;
         PERFORM set_config('quorate.loose', concat(current_setting('quorate.loose', true), ' ', relation::oid), true);
     END IF;
 END $$;

@@ -7,7 +7,7 @@
 -- It leaves out the roles that the cluster has dropped, and that this server could only put aside.
 CREATE OR REPLACE FUNCTION quorate.globals_of(text[]) RETURNS jsonb
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $state$
-SELECT CASE WHEN (SELECT l.level FROM quorate.level l) >= /* catalog.LevelSameServer */ THEN s.state ELSE s.state - 'server' END
+SELECT s.state - (SELECT CASE WHEN l.level >= /* catalog.LevelLabels */ THEN '{}' WHEN l.level >= /* catalog.LevelSameServer */ THEN '{labels}' ELSE '{labels,server}' END::text[] FROM quorate.level l)
     || CASE WHEN EXISTS (SELECT FROM pg_authid a WHERE a.rolname ~ '^quorate_dropped_[0-9]+$')
             THEN jsonb_build_object('roles', jsonb_path_query_array(s.state, '$.roles[*] ? (!(@.name like_regex "^quorate_dropped_[0-9]+$"))')) ELSE '{}' END FROM (
 /* globals.Query */
@@ -17,6 +17,12 @@ $state$;
 CREATE OR REPLACE FUNCTION quorate.globals_state() RETURNS jsonb
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS
 $$ BEGIN RETURN quorate.globals_of(NULL) || quorate.further_properties(); END $$;
+
+-- carries_labels reports whether the log has the security labels of roles and databases. They count only from then on, so
+-- that the level's rise sends those that exist. The function is volatile, so that it runs only if there is a label.
+CREATE OR REPLACE FUNCTION quorate.carries_labels() RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS
+$$ BEGIN RETURN (SELECT l.level >= /* catalog.LevelLabels */ FROM quorate.level l); END $$;
 
 -- standing has a value that changes whenever a row of these catalogs is written. Of each row it
 -- reads only the position and the transaction that wrote it. The database in which the sidecar tries whether the schema
@@ -28,6 +34,7 @@ CREATE OR REPLACE VIEW quorate.standing AS
         UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (1::bigint << 40)) FROM pg_catalog.pg_db_role_setting
         UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (2::bigint << 40)) FROM pg_catalog.pg_parameter_acl
         UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (3::bigint << 40)) FROM pg_catalog.pg_shdescription
+        UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (7::bigint << 40)) FROM pg_catalog.pg_shseclabel WHERE quorate.carries_labels()
         UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (4::bigint << 40)) FROM pg_catalog.pg_event_trigger
         UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (5::bigint << 40)) FROM pg_catalog.pg_database WHERE datname = current_database()
         UNION ALL SELECT hashtextextended(datname, 6) FROM pg_catalog.pg_database

@@ -18,7 +18,9 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET enab
               FROM pg_auth_members m JOIN pg_authid r ON r.oid = m.roleid LEFT JOIN pg_authid g ON g.oid = m.grantor
             UNION ALL SELECT s.setrole, hashtidextended(s.ctid, s.xmin::text::bigint # hashnameextended(coalesce(d.datname, ''), 3))
               FROM pg_db_role_setting s LEFT JOIN pg_database d ON d.oid = s.setdatabase
-            UNION ALL SELECT c.objoid, hashtidextended(c.ctid, -c.xmin::text::bigint) FROM pg_shdescription c WHERE c.classoid = 'pg_authid'::regclass) x (role, stamp)
+            UNION ALL SELECT c.objoid, hashtidextended(c.ctid, -c.xmin::text::bigint) FROM pg_shdescription c WHERE c.classoid = 'pg_authid'::regclass
+            UNION ALL SELECT b.objoid, hashtidextended(b.ctid, b.xmin::text::bigint # (7::bigint << 40)) FROM pg_shseclabel b
+             WHERE b.classoid = 'pg_authid'::regclass AND (SELECT l.level FROM quorate.level l) >= /* catalog.LevelLabels */) x (role, stamp)
          GROUP BY x.role) more ON more.role = a.oid
 $$;
 

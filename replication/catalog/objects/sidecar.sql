@@ -1,13 +1,23 @@
 -- is_sidecar reports whether a sidecar has opened the session. Package pgsession gives each of its sessions this
--- setting when it connects, so RESET keeps it. That rules out accidents, and no more: any role can make the setting.
+-- setting when it connects, so RESET keeps it. Any role can make the setting, so it counts only for the owner of schema
+-- quorate, as which the sidecar logs in, and for a role that is a superuser or can become one. Replay calls this for
+-- each statement, so the usual case needs no query, and the function has no search_path of its own.
 CREATE OR REPLACE FUNCTION quorate.is_sidecar() RETURNS boolean
-LANGUAGE sql STABLE RETURN pg_catalog.current_setting('quorate.sidecar', true) IS NOT DISTINCT FROM 'on';
+LANGUAGE plpgsql STABLE AS $$
+BEGIN
+    IF (pg_catalog.current_setting('quorate.sidecar', true) OPERATOR(pg_catalog.=) 'on') IS NOT TRUE THEN
+        RETURN false;
+    ELSIF pg_catalog.has_schema_privilege(session_user, 'quorate'::pg_catalog.text, 'CREATE') THEN
+        RETURN true;
+    END IF;
+    RETURN EXISTS (SELECT FROM pg_catalog.pg_roles r WHERE r.rolsuper AND pg_catalog.pg_has_role(session_user, r.oid, 'MEMBER'));
+END $$;
 
 -- has_origin is pg_replication_origin_session_is_setup, which only superusers may call, for every role.
 CREATE OR REPLACE FUNCTION quorate.has_origin() RETURNS boolean
 LANGUAGE internal AS 'pg_replication_origin_session_is_setup';
 
 -- is_replay reports whether the session replays the log. An origin alone does not show that, because migration tools
--- have one too. The setting alone does not either, because an origin needs a privilege. Callers get the expression inline.
+-- have one too. The sidecar has other sessions as well. Callers get the expression inline.
 CREATE OR REPLACE FUNCTION quorate.is_replay() RETURNS boolean
 LANGUAGE sql RETURN quorate.has_origin() AND quorate.is_sidecar();
