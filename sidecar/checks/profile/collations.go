@@ -23,11 +23,13 @@ const collationsShown = 3
 type collations struct {
 	versions map[string]string // see profilepb.Profile
 	stale    []health.Problem  // one for each collation that has changed under its indexes
+	// informationSchema has the result of readInformationSchema for each database. It shares the sessions of this reading.
+	informationSchema map[string]string
 }
 
 // readCollations reads the first database, to which conn leads, and the further ones.
 func readCollations(ctx context.Context, conn *pgx.Conn) (collations, error) {
-	c := collations{versions: map[string]string{}}
+	c := collations{versions: map[string]string{}, informationSchema: map[string]string{}}
 	changed, err := c.read(ctx, conn, "")
 	if err != nil {
 		return collations{}, err
@@ -51,6 +53,9 @@ func readCollations(ctx context.Context, conn *pgx.Conn) (collations, error) {
 func (c collations) read(ctx context.Context, conn *pgx.Conn, suffix string) ([]preflight.Problem, error) {
 	changed, err := preflight.ChangedCollations(ctx, conn)
 	if err != nil {
+		return nil, err
+	}
+	if c.informationSchema["database "+conn.Config().Database], err = readInformationSchema(ctx, conn); err != nil {
 		return nil, err
 	}
 	rows, err := conn.Query(ctx, `SELECT name, version FROM (

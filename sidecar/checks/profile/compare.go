@@ -22,13 +22,13 @@ func (c comparison) problems() []health.Problem {
 	if c.here == nil || c.there == nil {
 		return nil
 	}
-	return slices.DeleteFunc([]health.Problem{
+	return slices.DeleteFunc(append([]health.Problem{
 		c.compareSettings(),
 		c.compareRules("pg_hba.conf", c.here.GetHba(), c.there.GetHba()),
 		c.compareRules("pg_ident.conf", c.here.GetIdent(), c.there.GetIdent()),
 		c.comparePasswords(),
 		c.compareCollations(),
-	}, func(p health.Problem) bool { return p.Text == "" })
+	}, c.compareHardening()...), func(p health.Problem) bool { return p.Text == "" })
 }
 
 // intended counts the declarations of both regions, so that the one which differs needs it alone, whichever leads.

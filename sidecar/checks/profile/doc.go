@@ -1,5 +1,6 @@
 // Package profile finds what clients would notice if another region's PostgreSQL server took over:
-// settings, rules of access, the superuser's password, collations and the major version. Each region
+// settings, rules of access, the superuser's password, collations, the major version, and the hardening that
+// is not replicated. Each region
 // reads its own profile, streams it to the others, and compares it with the leader's. A leader also asks the
 // other regions whether their servers could have a new database.
 //

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -48,8 +49,9 @@ type Config struct {
 
 // Keeper keeps the profiles of this region and of the others.
 type Keeper struct {
-	cfg  Config
-	wake chan struct{} // holds a token when the server is to be read at once
+	cfg    Config
+	wake   chan struct{} // holds a token when the server is to be read at once
+	reread chan struct{} // the same, but only if the region is connected to its database
 
 	// Only Run uses these.
 	configured    string // see mark
@@ -61,6 +63,7 @@ type Keeper struct {
 	profiles   map[string]*profilepb.Profile // by region; a profile is replaced, and never changed
 	collations collations
 	examined   time.Time     // when the reading of collations began
+	doubted    time.Time     // when another region's profile last gave a reason to read information_schema again
 	changed    chan struct{} // closed when profiles or collations change
 
 	compared comparison       // the last one,
@@ -69,7 +72,7 @@ type Keeper struct {
 
 // New returns a Keeper that has started nothing.
 func New(cfg Config) *Keeper {
-	return &Keeper{cfg: cfg, wake: make(chan struct{}, 1), profiles: map[string]*profilepb.Profile{}, changed: make(chan struct{})}
+	return &Keeper{cfg: cfg, wake: make(chan struct{}, 1), reread: make(chan struct{}, 1), profiles: map[string]*profilepb.Profile{}, changed: make(chan struct{})}
 }
 
 // Run keeps the profiles up to date until ctx ends. It reads the server only while the region is connected to its
@@ -90,6 +93,10 @@ func (k *Keeper) Run(ctx context.Context, connected func() bool) error {
 		case <-ctx.Done():
 			return nil
 		case <-k.wake:
+		case <-k.reread:
+			if !connected() {
+				continue
+			}
 		case <-tick.After(lookEvery):
 			if !connected() {
 				continue
@@ -113,7 +120,7 @@ func (k *Keeper) look(ctx context.Context) error {
 	}
 	var m mark
 	err := k.cfg.Server.Inspect(ctx, func(conn *pgx.Conn) (err error) {
-		if m, err = readMark(ctx, conn); err != nil || m.configured == k.configured {
+		if m, err = readMark(ctx, conn, k.cfg.Server.DatabaseName()); err != nil || m.configured == k.configured {
 			return err
 		}
 		read, err := readConfiguration(ctx, conn)
@@ -134,8 +141,9 @@ func (k *Keeper) look(ctx context.Context) error {
 		err = k.sight(m)
 		p.Password = k.seen.password()
 	}
+	p.Hardening = factsByTopic(m.facts)
 	k.mu.Lock()
-	p.Collations = k.collations.versions
+	p.Collations, p.Hardening[topicInformationSchema] = k.collations.versions, &profilepb.Facts{Digests: k.collations.informationSchema}
 	k.mu.Unlock()
 	k.set(k.cfg.Region, p)
 	return errors.Join(failed, err)
@@ -161,11 +169,15 @@ func (k *Keeper) sight(m mark) error {
 // The region calls it whenever it has connected to its server, which may have other libraries now.
 func (k *Keeper) Examine(ctx context.Context, conn *pgx.Conn) error {
 	err := k.examine(ctx, conn, time.Now())
+	leaveToken(k.wake)
+	return err
+}
+
+func leaveToken(c chan<- struct{}) {
 	select {
-	case k.wake <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
-	return err
 }
 
 func (k *Keeper) examineAgain(ctx context.Context) error {
@@ -207,7 +219,9 @@ func (k *Keeper) examine(ctx context.Context, conn *pgx.Conn, begun time.Time) e
 func (k *Keeper) collationsDue() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return len(k.collations.stale) > 0 || time.Since(k.examined) >= collationsEvery
+	age := time.Since(k.examined)
+	return len(k.collations.stale) > 0 || age >= collationsEvery || k.doubted.After(k.examined) ||
+		age >= differingSchemaEvery && slices.ContainsFunc(slices.Collect(maps.Values(k.profiles)), k.schemaDiffers)
 }
 
 // set replaces the profile of a region; nil removes it.
@@ -216,6 +230,12 @@ func (k *Keeper) set(region string, p *profilepb.Profile) {
 	defer k.mu.Unlock()
 	if proto.Equal(p, k.profiles[region]) {
 		return
+	}
+	// A region that appears may have been seeded, and one that differs may only have the newer reading.
+	before, now := k.profiles[region].GetHardening()[topicInformationSchema], p.GetHardening()[topicInformationSchema]
+	if region != k.cfg.Region && k.profiles[k.cfg.Region] != nil && now != nil && (before == nil || !proto.Equal(before, now) && k.schemaDiffers(p)) {
+		k.doubted = time.Now()
+		leaveToken(k.reread)
 	}
 	if k.profiles[region] = p; p == nil {
 		delete(k.profiles, region)

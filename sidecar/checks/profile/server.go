@@ -18,12 +18,14 @@ type mark struct {
 
 	superuser, sidecarRole string
 	digest                 []byte // of the superuser's verifier, which stays in the server
+
+	facts [][]byte // see localFacts
 }
 
-func readMark(ctx context.Context, conn *pgx.Conn) (m mark, err error) {
+func readMark(ctx context.Context, conn *pgx.Conn, first string) (m mark, err error) {
 	err = conn.QueryRow(ctx, `SELECT concat(pg_postmaster_start_time(), pg_conf_load_time()), (SELECT system_identifier::text FROM pg_control_system()),
-			current_setting('server_version_num')::int / 10000, rolname, session_user, sha256(convert_to(rolpassword, 'UTF8'))
-		FROM pg_authid WHERE oid = 10`).Scan(&m.configured, &m.identifier, &m.major, &m.superuser, &m.sidecarRole, &m.digest)
+			current_setting('server_version_num')::int / 10000, rolname, session_user, sha256(convert_to(rolpassword, 'UTF8')), `+localFacts+`
+		FROM pg_authid WHERE oid = 10`, first).Scan(&m.configured, &m.identifier, &m.major, &m.superuser, &m.sidecarRole, &m.digest, &m.facts)
 	return m, err
 }
 

@@ -126,7 +126,7 @@ type Postgres struct {
 	ScratchDatabases []string `yaml:"scratch_databases,omitempty"`
 	// IntendedDifferences is a list of what may [differ between this server and the others](../guides/maintenance.md#keep-the-servers-alike)
 	// without a note in HEALTH: names of PostgreSQL's settings, pg_hba.conf, pg_ident.conf,
-	// superuser_password and collations.
+	// superuser_password, superuser_settings, postgres_privileges, postgres_objects, information_schema and collations.
 	IntendedDifferences []string `yaml:"intended_differences,omitempty"`
 }
 

@@ -209,6 +209,7 @@ type Profile struct {
 	Collations    map[string]string      `protobuf:"bytes,9,rep,name=collations,proto3" json:"collations,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // the library's version of each one that an index uses
 	Intended      []string               `protobuf:"bytes,10,rep,name=intended,proto3" json:"intended,omitempty"`                                                                              // postgres.intended_differences
 	AdmitsOthers  *bool                  `protobuf:"varint,11,opt,name=admits_others,json=admitsOthers,proto3,oneof" json:"admits_others,omitempty"`                                           // the pg_hba.conf in force admits another machine; older sidecars do not say
+	Hardening     map[string]*Facts      `protobuf:"bytes,12,rep,name=hardening,proto3" json:"hardening,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`  // by topic; a release that does not read a topic leaves it out
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -320,6 +321,58 @@ func (x *Profile) GetAdmitsOthers() bool {
 	return false
 }
 
+func (x *Profile) GetHardening() map[string]*Facts {
+	if x != nil {
+		return x.Hardening
+	}
+	return nil
+}
+
+// Facts are privileges, settings or objects that no region replicates.
+type Facts struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Digests       map[string]string      `protobuf:"bytes,1,rep,name=digests,proto3" json:"digests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // SHA-256 of each one's value, by its description
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Facts) Reset() {
+	*x = Facts{}
+	mi := &file_profile_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Facts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Facts) ProtoMessage() {}
+
+func (x *Facts) ProtoReflect() protoreflect.Message {
+	mi := &file_profile_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Facts.ProtoReflect.Descriptor instead.
+func (*Facts) Descriptor() ([]byte, []int) {
+	return file_profile_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Facts) GetDigests() map[string]string {
+	if x != nil {
+		return x.Digests
+	}
+	return nil
+}
+
 // Setting has the value with which a session begins if no role, database or client gives another one.
 type Setting struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -334,7 +387,7 @@ type Setting struct {
 
 func (x *Setting) Reset() {
 	*x = Setting{}
-	mi := &file_profile_proto_msgTypes[4]
+	mi := &file_profile_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -346,7 +399,7 @@ func (x *Setting) String() string {
 func (*Setting) ProtoMessage() {}
 
 func (x *Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_profile_proto_msgTypes[4]
+	mi := &file_profile_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -359,7 +412,7 @@ func (x *Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Setting.ProtoReflect.Descriptor instead.
 func (*Setting) Descriptor() ([]byte, []int) {
-	return file_profile_proto_rawDescGZIP(), []int{4}
+	return file_profile_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Setting) GetName() string {
@@ -408,7 +461,7 @@ type Rule struct {
 
 func (x *Rule) Reset() {
 	*x = Rule{}
-	mi := &file_profile_proto_msgTypes[5]
+	mi := &file_profile_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -420,7 +473,7 @@ func (x *Rule) String() string {
 func (*Rule) ProtoMessage() {}
 
 func (x *Rule) ProtoReflect() protoreflect.Message {
-	mi := &file_profile_proto_msgTypes[5]
+	mi := &file_profile_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -433,7 +486,7 @@ func (x *Rule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rule.ProtoReflect.Descriptor instead.
 func (*Rule) Descriptor() ([]byte, []int) {
-	return file_profile_proto_rawDescGZIP(), []int{5}
+	return file_profile_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Rule) GetText() string {
@@ -462,7 +515,7 @@ type Password struct {
 
 func (x *Password) Reset() {
 	*x = Password{}
-	mi := &file_profile_proto_msgTypes[6]
+	mi := &file_profile_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -474,7 +527,7 @@ func (x *Password) String() string {
 func (*Password) ProtoMessage() {}
 
 func (x *Password) ProtoReflect() protoreflect.Message {
-	mi := &file_profile_proto_msgTypes[6]
+	mi := &file_profile_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -487,7 +540,7 @@ func (x *Password) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Password.ProtoReflect.Descriptor instead.
 func (*Password) Descriptor() ([]byte, []int) {
-	return file_profile_proto_rawDescGZIP(), []int{6}
+	return file_profile_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Password) GetDigest() []byte {
@@ -526,7 +579,7 @@ const file_profile_proto_rawDesc = "" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x12\n" +
 	"\x04hint\x18\x03 \x01(\tR\x04hint\"\x0e\n" +
-	"\fWatchRequest\"\xa7\x04\n" +
+	"\fWatchRequest\"\xc4\x05\n" +
 	"\aProfile\x12\x14\n" +
 	"\x05major\x18\x01 \x01(\rR\x05major\x124\n" +
 	"\bsettings\x18\x02 \x03(\v2\x18.quorate.profile.SettingR\bsettings\x12!\n" +
@@ -541,11 +594,20 @@ const file_profile_proto_rawDesc = "" +
 	"collations\x12\x1a\n" +
 	"\bintended\x18\n" +
 	" \x03(\tR\bintended\x12(\n" +
-	"\radmits_others\x18\v \x01(\bH\x00R\fadmitsOthers\x88\x01\x01\x1a=\n" +
+	"\radmits_others\x18\v \x01(\bH\x00R\fadmitsOthers\x88\x01\x01\x12E\n" +
+	"\thardening\x18\f \x03(\v2'.quorate.profile.Profile.HardeningEntryR\thardening\x1a=\n" +
 	"\x0fCollationsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x10\n" +
-	"\x0e_admits_others\"\x8f\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aT\n" +
+	"\x0eHardeningEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
+	"\x05value\x18\x02 \x01(\v2\x16.quorate.profile.FactsR\x05value:\x028\x01B\x10\n" +
+	"\x0e_admits_others\"\x82\x01\n" +
+	"\x05Facts\x12=\n" +
+	"\adigests\x18\x01 \x03(\v2#.quorate.profile.Facts.DigestsEntryR\adigests\x1a:\n" +
+	"\fDigestsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8f\x01\n" +
 	"\aSetting\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12\x1d\n" +
@@ -576,32 +638,38 @@ func file_profile_proto_rawDescGZIP() []byte {
 	return file_profile_proto_rawDescData
 }
 
-var file_profile_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_profile_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_profile_proto_goTypes = []any{
 	(*Database)(nil),     // 0: quorate.profile.Database
 	(*Obstacle)(nil),     // 1: quorate.profile.Obstacle
 	(*WatchRequest)(nil), // 2: quorate.profile.WatchRequest
 	(*Profile)(nil),      // 3: quorate.profile.Profile
-	(*Setting)(nil),      // 4: quorate.profile.Setting
-	(*Rule)(nil),         // 5: quorate.profile.Rule
-	(*Password)(nil),     // 6: quorate.profile.Password
-	nil,                  // 7: quorate.profile.Profile.CollationsEntry
+	(*Facts)(nil),        // 4: quorate.profile.Facts
+	(*Setting)(nil),      // 5: quorate.profile.Setting
+	(*Rule)(nil),         // 6: quorate.profile.Rule
+	(*Password)(nil),     // 7: quorate.profile.Password
+	nil,                  // 8: quorate.profile.Profile.CollationsEntry
+	nil,                  // 9: quorate.profile.Profile.HardeningEntry
+	nil,                  // 10: quorate.profile.Facts.DigestsEntry
 }
 var file_profile_proto_depIdxs = []int32{
-	4, // 0: quorate.profile.Profile.settings:type_name -> quorate.profile.Setting
-	5, // 1: quorate.profile.Profile.hba:type_name -> quorate.profile.Rule
-	5, // 2: quorate.profile.Profile.ident:type_name -> quorate.profile.Rule
-	6, // 3: quorate.profile.Profile.password:type_name -> quorate.profile.Password
-	7, // 4: quorate.profile.Profile.collations:type_name -> quorate.profile.Profile.CollationsEntry
-	2, // 5: quorate.profile.Profiles.Watch:input_type -> quorate.profile.WatchRequest
-	0, // 6: quorate.profile.Profiles.CheckDatabase:input_type -> quorate.profile.Database
-	3, // 7: quorate.profile.Profiles.Watch:output_type -> quorate.profile.Profile
-	1, // 8: quorate.profile.Profiles.CheckDatabase:output_type -> quorate.profile.Obstacle
-	7, // [7:9] is the sub-list for method output_type
-	5, // [5:7] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	5,  // 0: quorate.profile.Profile.settings:type_name -> quorate.profile.Setting
+	6,  // 1: quorate.profile.Profile.hba:type_name -> quorate.profile.Rule
+	6,  // 2: quorate.profile.Profile.ident:type_name -> quorate.profile.Rule
+	7,  // 3: quorate.profile.Profile.password:type_name -> quorate.profile.Password
+	8,  // 4: quorate.profile.Profile.collations:type_name -> quorate.profile.Profile.CollationsEntry
+	9,  // 5: quorate.profile.Profile.hardening:type_name -> quorate.profile.Profile.HardeningEntry
+	10, // 6: quorate.profile.Facts.digests:type_name -> quorate.profile.Facts.DigestsEntry
+	4,  // 7: quorate.profile.Profile.HardeningEntry.value:type_name -> quorate.profile.Facts
+	2,  // 8: quorate.profile.Profiles.Watch:input_type -> quorate.profile.WatchRequest
+	0,  // 9: quorate.profile.Profiles.CheckDatabase:input_type -> quorate.profile.Database
+	3,  // 10: quorate.profile.Profiles.Watch:output_type -> quorate.profile.Profile
+	1,  // 11: quorate.profile.Profiles.CheckDatabase:output_type -> quorate.profile.Obstacle
+	10, // [10:12] is the sub-list for method output_type
+	8,  // [8:10] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_profile_proto_init() }
@@ -616,7 +684,7 @@ func file_profile_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_profile_proto_rawDesc), len(file_profile_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   11,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
