@@ -63,9 +63,10 @@ func (a *localAttempt) asks() string {
 }
 
 // lend notes that another client may have a new session later. One with a database that is not
-// replicated would keep that from being dropped or copied.
+// replicated would keep that from being dropped or copied. One without a digest of its login is not lent
+// either: the next client would skip the database's login trigger.
 func (s *Pool) lend(a *localAttempt, b *session) {
-	if s.lasting > 0 && !a.request.Early && a.slots == nil && !a.apart() && a.Demand() == routing.DemandSCRAM {
+	if s.lasting > 0 && a.password.Login != "" && !a.request.Early && a.slots == nil && !a.apart() && a.Demand() == routing.DemandSCRAM {
 		one := &pooled{of: s, database: a.target.name, asked: a.asks(), greeting: bytes.Clone(b.Greeting), until: time.Now().Add(s.lasting), backend: b}
 		b.Reuse = one.leave
 	}

@@ -31,7 +31,8 @@ type Verifier struct {
 	pgwire.Verifier
 
 	// Login is a digest of what else decides whether the role may log in, and how its sessions
-	// begin, except pg_hba.conf and postgresql.conf. Empty unless it was asked for.
+	// begin, except pg_hba.conf and postgresql.conf. Empty unless it was asked for. It is also empty if the
+	// database has a login trigger, which decides each login by itself.
 	Login string
 	// Defaults is a digest of what ALTER ROLE and ALTER DATABASE set for the role's sessions with the
 	// replicated database. It is the same in all regions.
@@ -89,7 +90,7 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 	err = db.withLogins(ctx, func(conn *pgx.Conn) error {
 		return conn.QueryRow(ctx, `SELECT r.oid IS NOT NULL, coalesce(r.rolpassword, ''), coalesce(r.rolvaliduntil < now(), false),
 				coalesce(current_setting('scram_iterations', true)::int, $2),
-				CASE WHEN $3 THEN hashtextextended(concat(r,
+				CASE WHEN $3 AND NOT EXISTS (SELECT FROM pg_database d WHERE d.datname = $4 AND to_jsonb(d)->>'dathasloginevt' = 'true') THEN hashtextextended(concat(r,
 					(SELECT string_agg(s::text, ',' ORDER BY s.setdatabase, s.setrole) FROM pg_db_role_setting s WHERE s.setrole IN (0, r.oid)),
 					(SELECT sum(hashtextextended(m::text, 0)) FROM pg_auth_members m), ' ', -- options may name a role, or a parameter that needs a right
 					(SELECT sum(hashtextextended(p::text, 0)) FROM pg_parameter_acl p),
