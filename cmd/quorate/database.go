@@ -236,10 +236,14 @@ may be an empty one that was started for this check. The Helm chart tries new va
 				return nil
 			}
 			return withDatabase(cmd.Context(), cfg, func(conn *pgx.Conn) error {
+				catalog.KeepLoadedFilesIn(cfg.DataDir)
 				if err := checkServer(cmd.Context(), conn, cfg, out); err != nil {
 					return err
 				}
 				if err := checkPrograms(cmd.Context(), cfg, out); err != nil {
+					return err
+				}
+				if err := adviseHardening(cmd.Context(), conn, out); err != nil {
 					return err
 				}
 				id, err := catalog.ReadIdentity(cmd.Context(), conn)
