@@ -47,7 +47,7 @@ func (p *process) newParts(c shard.Config) *parts {
 	outcomes := &compare.Outcomes{}
 	flushed := func() uint64 { return p.slots.Flushed(mainGroup) }
 	r := region.New(region.Config{Shards: c, LogFlushed: flushed, Seeding: p.back.seeding, Outcomes: outcomes, Prober: p.prober, Examiner: p.profiles,
-		Doubt: p.gateway.Local().Doubt(), Result: p.gateway.Local().Results().Take,
+		Doubt: p.gateway.Local().Doubt(), GatewayClients: p.gateway.Local().Clients(), Result: p.gateway.Local().Results().Take,
 		Explain: p.gateway.Local().EarlyCommits().Explain, Blame: p.gateway.Local().EarlyCommits().Blame})
 	shards := r.Shards()
 	remote := &shardlog.Remote{Clients: p.peers, ClusterID: c.ClusterID, Region: p.cfg.Region, RecoveryGap: shards.RecoveryGap,

@@ -2,8 +2,6 @@ package gateway
 
 import (
 	"errors"
-	"net"
-	"net/netip"
 	"time"
 
 	"quorate/sidecar/gateway/balancer"
@@ -34,10 +32,8 @@ func (g *Gateway) greet(raw *idleTrackingConn) (*client, error) {
 
 // logRefusal logs who was refused, and why.
 func (g *Gateway) logRefusal(c *client, why *refusal.Error) {
-	login := refusal.Login{TLS: c.conn != c.raw}
-	if tcp, ok := c.raw.RemoteAddr().(*net.TCPAddr); ok {
-		login.Client = netip.AddrPortFrom(tcp.AddrPort().Addr().Unmap(), tcp.AddrPort().Port())
-	}
+	from := g.origin(c)
+	login := refusal.Login{Client: from.Address, TLS: from.TLS}
 	if c.packet != nil {
 		login.Role, login.Database = c.packet.Parameters["user"], c.packet.Parameters["database"]
 	}

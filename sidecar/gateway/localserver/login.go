@@ -219,6 +219,7 @@ func (a *localAttempt) open(ctx context.Context, proof *routing.Proof) (*session
 			return nil, routing.ErrNotLeading
 		}
 		a.tellTag(b, true)
+		a.record(b)
 		return b, nil
 	}
 	here := ctx
@@ -254,6 +255,7 @@ func (a *localAttempt) open(ctx context.Context, proof *routing.Proof) (*session
 				b.Close()
 				return nil, routing.ErrNotLeading // a transfer has begun meanwhile, and does not know the session
 			}
+			a.record(b)
 			return b, nil
 		}
 		var r *refusal.Error
@@ -417,7 +419,7 @@ func (a *localAttempt) handshake(ctx context.Context, conn net.Conn, seen hba.Cl
 		parameters = a.slots.Parameters
 	}
 	parameters, tag := a.tagged(parameters)
-	parameters, level := a.leveled(parameters)
+	parameters, level := a.leveled(a.addressed(parameters))
 	if a.Demand() != routing.DemandSCRAM {
 		if err := a.checkOwnLine(ctx, seen, parameters); err != nil {
 			return nil, err

@@ -59,7 +59,8 @@ type pooled struct {
 // asks identifies what a client asks for: two that ask for the same get sessions that differ in
 // nothing. If the role, its password, rights or settings were changed meanwhile, it is not the same.
 func (a *localAttempt) asks() string {
-	return fmt.Sprintf("%t %d %q %x %s", a.request.Writes, uint64(a.target.id), a.request.Parameters, a.password.StoredKey, a.password.Login)
+	setting, address := a.addressSetting() // a backend keeps the address with which it began
+	return fmt.Sprintf("%t %d %q %s=%s %x %s", a.request.Writes, uint64(a.target.id), a.request.Parameters, setting, address, a.password.StoredKey, a.password.Login)
 }
 
 // lend notes that another client may have a new session later. One with a database that is not

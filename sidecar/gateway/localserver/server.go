@@ -22,6 +22,7 @@ import (
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/postgres/admission"
+	"quorate/sidecar/postgres/clients"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/postgres/pgwire"
 	"quorate/sidecar/postgres/probing"
@@ -63,6 +64,7 @@ type Server struct {
 	routines     func(context.Context, entry.Database) *Routines
 	carried      prometheus.Gauge
 
+	who          clients.Registry
 	earlyCommits *earlycommit.Keeper
 	results      results.Board
 	slots        atomic.Pointer[replicationslots.Service] // nil: the sidecar has not joined the cluster yet

@@ -45,6 +45,8 @@ type Verifier struct {
 	Exists bool
 	// Loaded is when the connection that has asked last read the server's files.
 	Loaded time.Time
+	// LogsConnections says whether the server has log_connections on.
+	LogsConnections bool
 }
 
 const (
@@ -84,7 +86,7 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 	ctx, cancel := forLookup(ctx)
 	defer cancel()
 	var stored, digest, defaults, keep, read string
-	var exists, expired bool
+	var exists, expired, logs bool
 	var loaded time.Time
 	iterations := iterationsDefault
 	err = db.withLogins(ctx, func(conn *pgx.Conn) error {
@@ -98,14 +100,16 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 				hashtextextended(concat((SELECT string_agg(c, ',' ORDER BY s.setrole <> 0, s.setdatabase <> 0, c COLLATE "C") FROM pg_db_role_setting s, unnest(s.setconfig) c
 					WHERE s.setrole IN (0, r.oid) AND s.setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = $4))
 					AND NOT starts_with(c, '`+globals.ReadOnlyOverride+`') AND (c NOT LIKE 'quorate.%' OR c ~ '^quorate[.](shard|commit)='))), 0)::text, -- the others are marks of one server
-				`+roleDefault("$5")+`, `+roleDefault("'quorate.read'")+`, pg_conf_load_time()
+				`+roleDefault("$5")+`, `+roleDefault("'quorate.read'")+`, pg_conf_load_time(),
+				lower(current_setting('log_connections') COLLATE "C") NOT IN ('', 'off', 'false', 'no', '0') -- a list from version 18 on
 			FROM (VALUES (true)) one LEFT JOIN pg_authid r ON r.rolname = $1`, role, iterationsDefault, login, db.DatabaseName(), config.KeepSetting).
-			Scan(&exists, &stored, &expired, &iterations, &digest, &defaults, &keep, &read, &loaded)
+			Scan(&exists, &stored, &expired, &iterations, &digest, &defaults, &keep, &read, &loaded, &logs)
 	})
 	if err != nil {
 		return v, "", fmt.Errorf("read the password's verifier: %w", err)
 	}
 	v, ok := ParseVerifier(stored)
+	v.LogsConnections = logs
 	v.Login, v.Defaults, v.Keep, v.Read, v.Exists, v.Loaded = digest, defaults, keep, read, exists, loaded
 	switch {
 	case ok && !expired:
