@@ -63,8 +63,8 @@ test-pools: versions build ## eight drivers and pools through 15 failovers, as a
 	deploy/setup.sh drivers
 	go -C $(TOOLS) test -count=1 -timeout 60m -v ./pools -pools $(POOLS)
 
-# The programs come from conda-forge, Debian and npm; see test/applications/fetch.sh.
-test-applications: versions build ## Gitea, PowerDNS, Zabbix and graphile-worker through failovers, a backup and a restore
+# The programs come from conda-forge, Debian, npm and the Go module proxy; see the scripts in test/applications.
+test-applications: versions build ## Gitea, PowerDNS, Zabbix, graphile-worker, DBOS and SpiceDB through failovers
 	go test -count=1 -timeout 60m -v ./test/applications -applications
 
 # Counts, which repeat on a busy machine. test/cost/limits.txt has the limits.

@@ -26,7 +26,7 @@ func columnsOf(types string) string {
 func callersOf(functions string) string {
 	parsed := `(SELECT ':funcid (' || string_agg(oid::text, '|') || ') ' FROM pg_proc WHERE oid < 16384 AND proname ~ '^(` + functions + `)$')`
 	return `SELECT format('%I.%I', n.nspname, p.proname) FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace
-			WHERE ` + ofApplication("pg_proc", "p.oid") + ` AND (p.prosrc ~* '\m(` + functions + `)"?\s*\(' OR p.prosqlbody::text ~ ` + parsed + `)
+			WHERE ` + ofApplication("pg_proc", "p.oid") + ` AND (p.prosrc ~* '\m(` + functions + `)"?\s*\(' COLLATE "C" OR p.prosqlbody::text ~ ` + parsed + `)
 		UNION SELECT format('%I.%I', n.nspname, c.relname) FROM pg_rewrite w JOIN pg_class c ON c.oid = w.ev_class JOIN pg_namespace n ON n.oid = c.relnamespace
 			WHERE w.oid >= 16384 AND ` + ofApplication("pg_class", "c.oid") + ` AND w.ev_action::text ~ ` + parsed
 }

@@ -78,9 +78,7 @@ func TestApplications(t *testing.T) {
 }
 
 func fetch(t *testing.T) (programs string) {
-	if _, err := exec.LookPath("npm"); err != nil {
-		skip.Because(t, skip.NoProgram, "npm (Debian, Ubuntu: apt-get install npm)")
-	}
+	installModules(t)
 	out, err := exec.Command("./fetch.sh").Output()
 	switch exit, ended := errors.AsType[*exec.ExitError](err); {
 	case ended && exit.ExitCode() == 3:

@@ -6,5 +6,7 @@
 // two failovers. Whatever a program has accepted, it must show once, also after its database was dropped and
 // restored from its own backup.
 //
+// A second cluster runs DBOS through a failover, and SpiceDB with a follower as its read replica.
+//
 // The programs listen on loopback only, and everything with which they would call out is switched off.
 package applications

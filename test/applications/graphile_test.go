@@ -3,7 +3,6 @@ package applications
 import (
 	"context"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -27,11 +26,6 @@ func (g *graphile) install(t *testing.T) {
 	var err error
 	if g.program, err = filepath.Abs("node_modules/.bin/graphile-worker"); err != nil {
 		t.Fatal(err)
-	}
-	if _, err := os.Stat(g.program); err != nil {
-		if out, err := exec.CommandContext(t.Context(), "npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund").CombinedOutput(); err != nil {
-			t.Fatalf("npm ci: %v\n%s", err, out)
-		}
 	}
 	g.run(t, "mkdir", "tasks")
 	g.write(t, "tasks/note.js", "%s\n", graphileTask)
