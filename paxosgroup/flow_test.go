@@ -268,6 +268,25 @@ func TestLostAcceptsAreSentAgainOnce(t *testing.T) {
 	}
 }
 
+// A round trip of 250 ms must not count as the sign of a narrow link.
+func TestFollowerCatchesUpOnALongRoute(t *testing.T) {
+	w := newSlowLink(t, nil)
+	w.dead = true
+	for range 1000 {
+		w.pass(1, 20_000)
+	}
+	for _, l := range w.links { // what was on its way is lost
+		*l = link{}
+	}
+	w.dead, w.delay, w.rate = false, 125*time.Millisecond, 5e6
+	// The link carries the 20 MB in 4 s.
+	for missed, end := w.rs[0].chosen, w.now.Add(12*time.Second); w.rs[2].chosen < missed; w.pass(0, 0) {
+		if w.now > end {
+			t.Fatalf("after 12 s it has %d slots of %d, and asks for %d bytes at a time", w.rs[2].chosen, missed, w.rs[2].fetch.bytesMax)
+		}
+	}
+}
+
 // TestFarFollowersNeedNotFetch: entries that are held back for followers outside the
 // nearest quorum stay in memory until they are sent, however large they are.
 func TestFarFollowersNeedNotFetch(t *testing.T) {

@@ -35,15 +35,18 @@ const (
 	doubtRounds = 6
 )
 
-// The size of an answer is chosen so that it takes about fetchTime: large enough to
-// make the round trip irrelevant, and small enough not to block a slow link for long.
+// The size of an answer is chosen so that it takes about fetchTime: well above the longest
+// round trip on earth, and small enough not to block a slow link for long. On a route
+// whose round trip alone took that long, answers would shrink to the minimum.
 // The next request is sent when an answer has been processed, so that the fetching
 // replica sets the pace.
 const (
 	learnBytesMax   = 4 << 20
 	fetchBytesMin   = 16 << 10
 	fetchBytesFirst = 256 << 10
-	fetchTime       = 200 * time.Millisecond
+	fetchTime       = 600 * time.Millisecond
+	// fetchGrace is added to two election timeouts, after which an answer is overdue.
+	fetchGrace = 200 * time.Millisecond
 	// An answer has at least one entry, which may take many seconds on a narrow link. A further request would only put
 	// another copy on that link. So an answer may take twice as long as the last large one, up to this much.
 	fetchSlownessMax = 10 * time.Second
@@ -152,7 +155,7 @@ func (r *Replica) tickFetch() {
 		return
 	}
 	f.bytesMax = max(f.bytesMax, fetchBytesMin)
-	f.asked, f.askedAt, f.until = to, r.now, r.now.Add(2*r.electionTimeout()+fetchTime+2*f.slowness)
+	f.asked, f.askedAt, f.until = to, r.now, r.now.Add(2*r.electionTimeout()+fetchGrace+2*f.slowness)
 	if f.firstAskedAt == 0 {
 		f.firstAskedAt = r.now
 	}
@@ -272,7 +275,7 @@ func (r *Replica) onLearn(m Message) {
 		for i := range m.Entries {
 			size += len(m.Entries[i].Entry.Payload)
 		}
-		if size >= flowLargeBytes && r.fetch.firstAskedAt != 0 {
+		if size > fetchBytesMin && r.fetch.firstAskedAt != 0 {
 			r.fetch.slowness = min(r.now.Sub(r.fetch.firstAskedAt), fetchSlownessMax)
 		}
 		if r.fetch.until != 0 && r.fetch.asked == m.From {
