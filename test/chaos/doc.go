@@ -66,6 +66,8 @@
 // TestStalls has rounds without a plan, in which a region's disks or processes hang while its
 // sidecar answers. New clients must write while each of these faults lasts.
 //
+// Package calm, below this one, has runs without a fault, in which the cluster must not react.
+//
 // The seed decides the times and kinds of the faults, and the roles of the regions that
 // they hit. The processes run in real time, so that a seed repeats the plan, but not the
 // run.
