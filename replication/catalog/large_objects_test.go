@@ -16,6 +16,7 @@ func TestBuiltinsAreWrapped(t *testing.T) {
 	s := postgrestest.Start(t, nil)
 	own, client := sidecar(t, s), postgrestest.Connect(t, s, "postgres")
 	postgrestest.Exec(t, client, "CREATE ROLE plain", "CREATE EXTENSION lo", "CREATE TABLE letter (body oid DEFAULT lo_create(0))", "CREATE VIEW fresh AS SELECT lo_creat(-1)",
+		"CREATE VIEW lo_copy WITH (security_barrier, security_invoker) AS SELECT body AS lo_old, lo_from_bytea(0, lo_get(body)) AS lo_new FROM letter WITH LOCAL CHECK OPTION",
 		"CREATE FUNCTION store(b bytea) RETURNS oid RETURN lo_from_bytea(0, b)", "SELECT lo_from_bytea(5, 'older')",
 		"REVOKE EXECUTE ON FUNCTION lo_open(oid, integer) FROM PUBLIC", "GRANT EXECUTE ON FUNCTION lo_import(text) TO plain")
 	dump := func() string {

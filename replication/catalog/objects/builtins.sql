@@ -62,7 +62,10 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
           FROM call, pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum JOIN pg_class c ON c.oid = d.adrelid
          WHERE d.adbin::text ~ pattern AND c.relpersistence <> 't'
         UNION ALL
-        SELECT regexp_replace(pg_get_ruledef(r.oid), '^CREATE', 'CREATE OR REPLACE') FROM call, pg_rewrite r JOIN pg_class c ON c.oid = r.ev_class
+        -- From PostgreSQL 16 on, CREATE RULE would leave a view with another text in dumps than CREATE VIEW does.
+        SELECT CASE WHEN r.ev_type = '1' THEN format('CREATE OR REPLACE VIEW %s %s AS %s', c.oid::regclass, 'WITH (' || array_to_string(c.reloptions, ', ') || ')', pg_get_viewdef(c.oid))
+                    ELSE regexp_replace(pg_get_ruledef(r.oid), '^CREATE', 'CREATE OR REPLACE') END
+          FROM call, pg_rewrite r JOIN pg_class c ON c.oid = r.ev_class
          WHERE (r.oid >= 16384 OR c.oid = 'pg_replication_origin_status'::regclass) AND c.relkind <> 'm' AND c.relpersistence <> 't' AND r.ev_action::text ~ pattern
         UNION ALL
         SELECT pg_get_functiondef(p.oid) FROM call, pg_proc p WHERE p.oid >= 16384 AND p.prosqlbody::text ~ pattern)
