@@ -109,6 +109,9 @@ func listNeighbours(ctx context.Context, conn *pgx.Conn, replicated string, temp
 // because it is about to be replicated.
 func GuardNeighbours(ctx context.Context, conn *pgx.Conn, replicated string, scratch Scratch, templates bool, local ...func(name string) bool) ([]Neighbour, error) {
 	return listNeighbours(ctx, conn, replicated, templates, local, func(ctx context.Context, name string, template bool, other *pgx.Conn) (neighbour, error) {
+		if err := releaseStray(ctx, other, name); err != nil {
+			return neighbour{}, err
+		}
 		found, err := guard(ctx, conn, other, name, replicated, scratch, template)
 		found.holds = found.holds && !scratch.Matches(name)
 		return found, err

@@ -3,6 +3,7 @@ package preflight
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -20,6 +21,8 @@ func NeighbourProblems(neighbours []catalog.Neighbour, replicated string) (probl
 			p.Mend = "make sure that it holds no tables, because it is not replicated"
 			if pg, ok := errors.AsType[*pgconn.PgError](n.Err); ok && pg.Code == "53300" {
 				p.Mend = "repeat the check when clients have left some connections free"
+			} else if strings.HasPrefix(n.Name, catalog.StrayPrefix) {
+				p.Mend = "Quorate has put it aside and does not need it: save what you can, then DROP DATABASE " + pgx.Identifier{n.Name}.Sanitize()
 			}
 		case n.Forgotten:
 			p.Name, p.Text = "scratch_databases", fmt.Sprintf("scratch database %s holds tables and is more than a day old: no other region has it", n.Name)
