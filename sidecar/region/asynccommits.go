@@ -24,6 +24,7 @@ type notWaiting struct {
 	settings string    // roles and databases configured that way; empty: none
 	seen     time.Time // when one was last seen
 	through  entry.LSN // commits up to here are not looked at any more
+	before   time.Time // the server has restarted since the commits before this time, so no client waits for them
 }
 
 func (n notWaiting) String() string {

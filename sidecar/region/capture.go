@@ -113,14 +113,14 @@ func (r *Region) Position(_ context.Context, lsn entry.LSN) error {
 }
 
 // startOver forgets everything that capture has received: the new stream sends
-// everything again that was not confirmed.
-func (r *Region) startOver(stream *capture.Stream) {
+// everything again that was not confirmed. serverStarted is when the server last started or recovered from a crash.
+func (r *Region) startOver(stream *capture.Stream, serverStarted time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.stream != nil { // the server may send commits again that were confirmed, and those are rightly visible
 		r.notWaiting.through = max(r.notWaiting.through, r.stream.Confirmed())
 	}
-	r.stream = stream
+	r.stream, r.notWaiting.before = stream, serverStarted
 	r.shards.Waits().StreamOpened(time.Now())
 	r.ledger.StartOver()
 	for _, s := range r.shards.Running() {
@@ -174,8 +174,11 @@ func (r *Region) Confirm() {
 	r.told = now
 	for i := range r.ledger.Pending[:n] {
 		p := &r.ledger.Pending[i]
-		if p.Of != nil {
-			r.metrics.commitSeconds.Observe(now.Sub(p.At).Seconds())
+		if p.Of == nil {
+			continue
+		}
+		r.metrics.commitSeconds.Observe(now.Sub(p.At).Seconds())
+		if !p.Header.CommitTime.Before(r.notWaiting.before) { // Otherwise the time since the commit is the server's downtime, not a wait.
 			r.shards.OfGroup(p.Of.Group).Commits().Released(p, now)
 		}
 	}

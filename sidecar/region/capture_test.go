@@ -84,7 +84,7 @@ func TestCommitsInSuspenseAreBounded(t *testing.T) {
 	if want := entry.LSN(first + 2*commits + 1); r.ledger.Captured != want {
 		t.Errorf("captured up to %v, want %v", r.ledger.Captured, want)
 	}
-	r.startOver(nil)
+	r.startOver(nil, time.Time{})
 	if n := r.main.Unresolved(); n != 0 {
 		t.Errorf("%d commits are in suspense of a stream that has just begun", n)
 	}

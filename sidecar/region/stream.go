@@ -56,7 +56,7 @@ func (c *connection) runCapture(ctx context.Context) error {
 			return endOf(ctx, fmt.Errorf("capture: %w", err))
 		}
 		busy = time.Time{}
-		c.region.startOver(streams.Standby())
+		c.region.startOver(streams.Standby(), time.UnixMicro(c.mark.Run))
 		var again bool // whether the streams were ended on request
 		var asking sync.WaitGroup
 		asking.Go(func() {

@@ -96,6 +96,13 @@ func (cm *Commits) titleOf(d paxosgroup.Delivered) (*diagnosispb.Entry, error) {
 		return title, nil
 	}
 	title.Database, title.Rows, title.Bytes = cm.shard.database.DatabaseName(p.Header.Database), p.Header.Changes, p.Header.BodyBytes
+	if p.Type == entry.TypeTransaction { // Count as quorate.log does. The header also counts schema changes, and leaves itself out.
+		var totals entry.Totals
+		if err := totals.AddRows(entry.NewReader(cm.relations), p.Body); err != nil {
+			return nil, fmt.Errorf("count the rows of slot %d: %w", e.Slot, err)
+		}
+		title.Rows, title.Bytes = uint32(totals.Rows()), uint64(len(d.Entry.Payload))
+	}
 	remembered, ok := cm.recent.Slot(e.Slot)
 	if c := cm.traced(e.Incarnation, e.Slot, e.Term, p.Header); ok && remembered.Traced || cm.shard.set.tracer.Sampled(c) {
 		title.TraceId = fmt.Sprintf("%x", cm.shard.set.tracer.Context(c).TraceID)

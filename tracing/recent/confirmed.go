@@ -47,6 +47,7 @@ func (c *Commits) Confirmed(slot paxosgroup.Slot, commit *wait.Commit) (chosen t
 	r.note(Proposed, commit.Proposed)
 	r.note(Confirmed, commit.Confirmed)
 	c.confirmed = max(c.confirmed, slot)
+	r.at[Chosen] = r.learned
 	chosen, _ = r.At(Chosen)
 	return chosen, true
 }

@@ -10,6 +10,7 @@
 package recent
 
 import (
+	"cmp"
 	"sync"
 	"time"
 
@@ -66,9 +67,10 @@ type Commit struct {
 	EndLSN      entry.LSN
 	Explanation
 
-	term   paxosgroup.Ballot // with number: which entry it is
-	number uint64
-	at     [moments]int64 // nanoseconds since 1970 by this region's clock; 0: not seen
+	term    paxosgroup.Ballot // with number: which entry it is
+	number  uint64
+	learned int64          // when this process learned that the entry is effective; 0: it has not
+	at      [moments]int64 // nanoseconds since 1970 by this region's clock; 0: not seen
 }
 
 // At returns when a moment was, and whether it was seen.
@@ -84,6 +86,7 @@ func (c *Commit) note(m Moment, t time.Time) {
 // Commits holds the newest commits. It is safe for concurrent use.
 type Commits struct {
 	mu        sync.Mutex
+	begun     time.Time       // when this memory was made
 	old       paxosgroup.Slot // see Begin
 	confirmed paxosgroup.Slot // the highest that was confirmed or answered
 	forgotten int64           // when the newest of these returned that has lost its place
@@ -91,7 +94,9 @@ type Commits struct {
 }
 
 // New returns an empty memory of some slots, Size or SizeBeside.
-func New(slots int) *Commits { return &Commits{ring: make([][]Commit, slots/partSize)} }
+func New(slots int) *Commits {
+	return &Commits{begun: time.Now(), ring: make([][]Commit, slots/partSize)}
+}
 
 // Begin says that slots up to old were chosen before this start. The sidecar only reads
 // them again, and they are not remembered.
@@ -117,7 +122,7 @@ func (c *Commits) entry(slot paxosgroup.Slot, e *paxosgroup.Entry) *Commit {
 		return nil
 	case r.Slot == slot && r.term == e.Term && r.number == e.Number:
 		return r
-	case r.Slot == slot && r.at[Chosen] != 0: // another entry was chosen there
+	case r.Slot == slot && r.learned != 0: // another entry was chosen there
 		return nil
 	}
 	c.forgotten = max(c.forgotten, r.returned())
@@ -136,13 +141,17 @@ func (c *Commits) Accepted(e paxosgroup.SlotEntry, received, flushed time.Time) 
 	}
 }
 
-// Chosen notes when an entry was known to be effective, and which commit it is.
+// Chosen notes when an entry was known to be effective, and which commit it is. A commit that is older than this
+// process may have been chosen long before, so it gets that time only if Confirmed shows that its client still waited.
 func (c *Commits) Chosen(d *paxosgroup.Delivered, h entry.Header, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if r := c.entry(d.Slot, &d.Entry); r != nil {
 		r.Xid, r.EndLSN = h.Xid, h.EndLSN
-		r.note(Chosen, now)
+		r.learned = cmp.Or(r.learned, now.UnixNano())
+		if h.CommitTime.IsZero() || h.CommitTime.After(c.begun) {
+			r.note(Chosen, now)
+		}
 	}
 }
 

@@ -116,3 +116,20 @@ func BenchmarkLeader(b *testing.B) {
 		c.Confirmed(slot, &wait.Commit{Transaction: wait.Transaction{Header: h}, Committed: now, Received: now, Captured: now, Proposed: now, Confirmed: now})
 	}
 }
+
+// After a restart the sidecar learns again of commits that were chosen long ago.
+func TestCommitFromBeforeTheStartHasNoTimeOfChoice(t *testing.T) {
+	c, learned := New(Size), time.Now().Add(time.Second)
+	old := entry.Header{Xid: 7, EndLSN: 100, CommitTime: learned.Add(-time.Minute)}
+	c.Chosen(chosen(1, 1), old, learned)
+	r, _ := c.Slot(1)
+	if at, seen := r.At(Chosen); seen || r.Xid != 7 {
+		t.Errorf("transaction %d is said to be chosen at %v", r.Xid, at)
+	}
+	// If only the sidecar has restarted, a client may still wait. Its wait is real, and so is the time at which it could end.
+	waiting := wait.Commit{Committed: old.CommitTime, Confirmed: learned.Add(time.Millisecond)}
+	waiting.Header = old
+	if got, first := c.Confirmed(1, &waiting); !first || !got.Equal(learned) {
+		t.Errorf("the commit that waited was chosen at %v, want %v", got, learned)
+	}
+}
