@@ -22,7 +22,7 @@ package_of() {
 
 # Each line has a package, and all that it and its tests import.
 imports=$(go list -f '{{.ImportPath}} {{join .Deps " "}} {{join .TestImports " "}} {{join .XTestImports " "}} ' ./...)
-files=$(git diff --name-only "$since" -- && git ls-files --others --exclude-standard)
+files=$(bin/report changed "$since")
 
 declare -A patterns=() units=([quorate/test/imports]=1 [quorate/test/markdown]=1 [quorate/test/rules]=1 [quorate/test/sqlmap]=1)
 while read -r file; do

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"testing"
 
@@ -15,8 +14,6 @@ import (
 )
 
 var mutating = flag.Bool("decoding.mutants", false, "switch each guard of capture off, and expect a finding")
-
-const mutantVariable = "QUORATE_MUTANT"
 
 // mutantSeeds bounds the search for one mutant, which ends at the first finding of its kind.
 const mutantSeeds = 200
@@ -39,36 +36,24 @@ var mutants = []struct {
 	},
 }
 
-// mutations applies all mutants, and returns the declarations of their switches.
-func mutations(t *testing.T) (*overlay.Overlay, string) {
-	o, switches := overlay.New(t, "../.."), "import \"os\"\n"
-	for i, m := range mutants {
-		variable := fmt.Sprint("mutant", i)
-		switches += fmt.Sprintf("var %s = os.Getenv(%q) == %q\n", variable, mutantVariable, m.name)
-		for _, e := range m.edits {
-			o.Apply(m.name, e, variable)
-		}
-		for _, e := range m.objects {
-			o.ApplySQL(m.name, e, variable)
-		}
+// mutations applies all mutants to the sources.
+func mutations(t *testing.T) *overlay.Mutants {
+	var all []overlay.Mutant
+	for _, m := range mutants {
+		all = append(all, overlay.Mutant{Name: m.name, Edits: m.edits, Objects: m.objects})
 	}
-	return o, switches
+	return overlay.WithMutants(t, "../..", all)
 }
 
 // TestMutantsFit checks without building anything that each mutant still matches the source.
 func TestMutantsFit(t *testing.T) { mutations(t) }
-
-var keptLogs = regexp.MustCompile(`logs are kept in (/tmp/quorate-cluster-\d+)\n`)
 
 // TestMutants runs TestDecoding against a sidecar with one guard switched off.
 func TestMutants(t *testing.T) {
 	if !*mutating {
 		skip.Because(t, skip.NotAsked, "give -decoding.mutants, as make test-release does")
 	}
-	dir := t.TempDir()
-	program := filepath.Join(dir, "quorate")
-	o, switches := mutations(t)
-	o.Build(dir, switches, program, "build", "quorate/cmd/quorate")
+	program := mutations(t).BuildSidecar()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -77,16 +62,14 @@ func TestMutants(t *testing.T) {
 		t.Run(m.name, func(t *testing.T) {
 			cmd := exec.CommandContext(t.Context(), self, "-test.run=^TestDecoding$", "-decoding.duration=0", "-decoding.until="+m.finding,
 				fmt.Sprint("-decoding.seed=", *first), fmt.Sprint("-decoding.seeds=", mutantSeeds))
-			cmd.Env = append(os.Environ(), mutantVariable+"="+m.name, cluster.DaemonVariable+"="+program)
+			cmd.Env = append(os.Environ(), overlay.MutantVariable+"="+m.name, cluster.DaemonVariable+"="+program)
 			out, err := cmd.CombinedOutput()
 			found := regexp.MustCompile("found that " + m.finding + ": .*").Find(out)
 			if found == nil {
 				t.Fatalf("no round has found that %s (%v):\n%s", m.finding, err, out)
 			}
 			t.Logf("%s", found)
-			for _, logs := range keptLogs.FindAllSubmatch(out, -1) {
-				os.RemoveAll(string(logs[1]))
-			}
+			overlay.RemoveKeptLogs(out)
 		})
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"testing"
 
@@ -15,8 +14,6 @@ import (
 )
 
 var mutating = flag.Bool("differential.mutants", false, "switch each fix of the table off, and expect the short form to fail")
-
-const mutantVariable = "QUORATE_MUTANT"
 
 // mutant brings back a fault that ordinary work once met.
 type mutant struct {
@@ -28,31 +25,13 @@ type mutant struct {
 	objects   []overlay.Edit // See overlay.ApplySQL.
 }
 
-// preamble is added to each package that a mutant changes. With replaced, a mutant can change an embedded query.
-const preamble = `import ("os"; "strings")
-
-func replaced(text, before, after string) string {
-	if strings.Count(text, before) != 1 {
-		panic("the mutant does not fit: " + before)
+// mutations applies all mutants to the sources.
+func mutations(t *testing.T) *overlay.Mutants {
+	var all []overlay.Mutant
+	for _, m := range mutants {
+		all = append(all, overlay.Mutant{Name: m.name, Edits: m.edits, Objects: m.objects})
 	}
-	return strings.Replace(text, before, after, 1)
-}
-`
-
-// mutations applies all mutants, and returns the declarations of their switches.
-func mutations(t *testing.T) (*overlay.Overlay, string) {
-	o, switches := overlay.New(t, "../.."), preamble
-	for i, m := range mutants {
-		variable := fmt.Sprint("mutant", i)
-		switches += fmt.Sprintf("var %s = os.Getenv(%q) == %q\n", variable, mutantVariable, m.name)
-		for _, e := range m.edits {
-			o.Apply(m.name, e, variable)
-		}
-		for _, e := range m.objects {
-			o.ApplySQL(m.name, e, variable)
-		}
-	}
-	return o, switches
+	return overlay.WithMutants(t, "../..", all)
 }
 
 // TestMutantsFit checks without building anything that each mutant still matches the source.
@@ -65,20 +44,14 @@ func TestMutantsFit(t *testing.T) {
 	}
 }
 
-var (
-	reportedFailure = regexp.MustCompile(`(?s)seed \d+ \([a-z,]+\): .*?to repeat it`)
-	keptLogs        = regexp.MustCompile(`logs are kept in (/tmp/quorate-cluster-\d+)\n`)
-)
+var reportedFailure = regexp.MustCompile(`(?s)seed \d+ \([a-z,]+\): .*?to repeat it`)
 
 // TestMutants runs the short form against a daemon with one fix switched off.
 func TestMutants(t *testing.T) {
 	if !*mutating {
 		skip.Because(t, skip.NotAsked, "give -differential.mutants, as make test-release does")
 	}
-	dir := t.TempDir()
-	daemon := filepath.Join(dir, "quorate")
-	o, switches := mutations(t)
-	o.Build(dir, switches, daemon, "build", "quorate/cmd/quorate")
+	daemon := mutations(t).BuildSidecar()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -87,16 +60,14 @@ func TestMutants(t *testing.T) {
 		t.Run(m.name, func(t *testing.T) {
 			cmd := exec.CommandContext(t.Context(), self, "-test.run=^TestDifferential$", fmt.Sprint("-differential.seed=", m.seed),
 				fmt.Sprint("-differential.seeds=", shortSeeds+1-m.seed), fmt.Sprint("-differential.within=", *within))
-			cmd.Env = append(os.Environ(), mutantVariable+"="+m.name, cluster.DaemonVariable+"="+daemon)
+			cmd.Env = append(os.Environ(), overlay.MutantVariable+"="+m.name, cluster.DaemonVariable+"="+daemon)
 			out, err := cmd.CombinedOutput()
 			failure := reportedFailure.Find(out)
 			if !regexp.MustCompile(m.failure).Match(failure) {
 				t.Fatalf("the short form has not failed with %q (%v):\n%s", m.failure, err, out)
 			}
 			t.Logf("%.400s", failure)
-			for _, logs := range keptLogs.FindAllSubmatch(out, -1) {
-				os.RemoveAll(string(logs[1]))
-			}
+			overlay.RemoveKeptLogs(out)
 		})
 	}
 }

@@ -2,8 +2,6 @@ package parity
 
 import (
 	"flag"
-	"fmt"
-	"path/filepath"
 	"regexp"
 	"testing"
 
@@ -12,8 +10,6 @@ import (
 )
 
 var mutating = flag.Bool("parity.mutants", false, "switch each fix of the table off, and expect the short form to fail")
-
-const mutantVariable = "QUORATE_MUTANT"
 
 // mutants bring back errors and waits that applications once met.
 var mutants = []struct {
@@ -53,15 +49,13 @@ func isSerializableAndIndependent(t try) bool {
 	return t.isolation == "serializable" && t.layout.isIndependent()
 }
 
-// mutations applies all mutants, and returns the declarations of their switches.
-func mutations(t *testing.T) (*overlay.Overlay, string) {
-	o, switches := overlay.New(t, "../.."), "import \"os\"\n"
-	for i, m := range mutants {
-		variable := fmt.Sprint("mutant", i)
-		switches += fmt.Sprintf("var %s = os.Getenv(%q) == %q\n", variable, mutantVariable, m.name)
-		o.ApplySQL(m.name, m.edit, variable)
+// mutations applies all mutants to the sources.
+func mutations(t *testing.T) *overlay.Mutants {
+	var all []overlay.Mutant
+	for _, m := range mutants {
+		all = append(all, overlay.Mutant{Name: m.name, Objects: []overlay.Edit{m.edit}})
 	}
-	return o, switches
+	return overlay.WithMutants(t, "../..", all)
 }
 
 // TestMutantsFit checks without building anything that each mutant still matches the source.
@@ -72,13 +66,10 @@ func TestMutants(t *testing.T) {
 	if !*mutating {
 		skip.Because(t, skip.NotAsked, "give -parity.mutants, as make test-release does")
 	}
-	dir := t.TempDir()
-	daemon := filepath.Join(dir, "quorate")
-	o, switches := mutations(t)
-	o.Build(dir, switches, daemon, "build", "quorate/cmd/quorate")
+	daemon := mutations(t).BuildSidecar()
 	for _, m := range mutants {
 		t.Run(m.name, func(t *testing.T) {
-			t.Setenv(mutantVariable, m.name)
+			t.Setenv(overlay.MutantVariable, m.name)
 			w, wanted := start(t, daemon), regexp.MustCompile(m.difference)
 			for seed := uint64(1); seed <= shortSeeds; seed++ {
 				if !m.among(draw(seed)) {

@@ -6,6 +6,7 @@
 //	report measure PROGRAM [ARGUMENT…]
 //	report summary FILE…
 //	report totals FILE…
+//	report changed COMMIT
 //	report versions
 //
 // run prints one line for each package and the whole output of each failed test, as they come,
@@ -13,7 +14,7 @@
 // a line for each job. measure is for go test -exec, and adds the processor time
 // to a package's line. summary prints the ten slowest tests, the tests that were skipped with a
 // reason that begins with "NOT RUN", those that failed, and how many have passed, failed and been
-// skipped. totals prints only the last two. versions prints
+// skipped. totals prints only the last two. changed prints the files that differ from a commit. versions prints
 // the versions of Go and of the PostgreSQL that the tests would start.
 package main
 
@@ -39,10 +40,12 @@ func main() {
 		err = measure(os.Stdout, args[1:])
 	case len(args) >= 2 && (args[0] == "summary" || args[0] == "totals"):
 		err = summarize(os.Stdout, args[1:], args[0] == "summary")
+	case len(args) == 2 && args[0] == "changed":
+		err = printChanged(os.Stdout, args[1])
 	case len(args) == 1 && args[0] == "versions":
 		err = printVersions(os.Stdout)
 	default:
-		fmt.Fprintln(os.Stderr, "usage: report run FILE COMMAND [ARGUMENT…]\n       report queue [FLAG…] SUITE…\n       report measure PROGRAM [ARGUMENT…]\n       report summary|totals FILE…\n       report versions")
+		fmt.Fprintln(os.Stderr, "usage: report run FILE COMMAND [ARGUMENT…]\n       report queue [FLAG…] SUITE…\n       report measure PROGRAM [ARGUMENT…]\n       report summary|totals FILE…\n       report changed COMMIT\n       report versions")
 		os.Exit(2)
 	}
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() > 0 {

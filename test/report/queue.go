@@ -103,6 +103,14 @@ func printTests(out io.Writer, jobs []queue.Job) {
 	}
 }
 
+func printChanged(out io.Writer, since string) error {
+	files, err := queue.ChangedFiles(since)
+	for _, file := range files {
+		fmt.Fprintln(out, file)
+	}
+	return err
+}
+
 // writeMissing writes the events that no test program has written, so that the summary names and counts all tests. Those of a job
 // that has not started are skipped. Those that a failed job has not ended have failed, as when their package does not compile.
 func writeMissing(path string, left []queue.Job, outcomes []outcome) error {

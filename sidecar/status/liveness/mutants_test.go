@@ -1,10 +1,8 @@
 package liveness
 
 import (
-	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"testing"
 
@@ -29,29 +27,25 @@ var mutants = []struct{ name, before, after string }{
 	{"a hanging log disk still counts as a vote", "\tcase m.Overdue(LogDisk):", "\tcase !ON && m.Overdue(LogDisk):"},
 }
 
-// applyMutants puts all bugs into the source, and returns the declarations of the variables that switch them on.
-func applyMutants(t *testing.T) (*overlay.Overlay, string) {
-	o, switches := overlay.New(t, "."), ""
-	for i, m := range mutants {
-		o.Apply(m.name, overlay.Edit{File: "monitor.go", Before: m.before, After: m.after}, fmt.Sprint("mutant", i))
-		switches += fmt.Sprintf("var mutant%d = os.Getenv(\"QUORATE_MUTANT\") == \"%[1]d\"\n", i)
+// mutations applies all mutants to the sources.
+func mutations(t *testing.T) *overlay.Mutants {
+	var all []overlay.Mutant
+	for _, m := range mutants {
+		all = append(all, overlay.Mutant{Name: m.name, Edits: []overlay.Edit{{File: "monitor.go", Before: m.before, After: m.after}}})
 	}
-	return o, switches
+	return overlay.WithMutants(t, ".", all)
 }
 
-func TestMutantsFit(t *testing.T) { applyMutants(t) }
+func TestMutantsFit(t *testing.T) { mutations(t) }
 
 // TestMutants checks that TestGeneratedHistories catches each bug.
 func TestMutants(t *testing.T) {
 	skip.Unless(t, skip.Long)
-	o, switches := applyMutants(t)
-	dir := t.TempDir()
-	binary := filepath.Join(dir, "liveness.test")
-	o.Build(dir, "import \"os\"\n\n"+switches, binary, "test", "-c", ".")
+	binary := mutations(t).Build("liveness.test", "test", "-c", ".")
 	failure := regexp.MustCompile(`seed \d+: .*`)
-	for i, m := range mutants {
+	for _, m := range mutants {
 		cmd := exec.CommandContext(t.Context(), binary, "-test.run=^TestGeneratedHistories$", "-test.failfast")
-		cmd.Env = append(os.Environ(), fmt.Sprint("QUORATE_MUTANT=", i))
+		cmd.Env = append(os.Environ(), overlay.MutantVariable+"="+m.name)
 		out, err := cmd.CombinedOutput()
 		if found := failure.Find(out); err != nil && found != nil {
 			t.Logf("%s: %s", m.name, found)
