@@ -6,12 +6,15 @@ import (
 	"runtime/debug"
 )
 
+// nextRelease is the number of the release that this source will become. deploy/package/version.sh reads it too.
+const nextRelease = "0.9.0"
+
 // version is set by the linker in released builds.
 var version string
 
 // Build returns the version of this program. The caller fills in Protocol and Postgres.
 func Build() VersionInfo {
-	v := VersionInfo{Version: cmp.Or(version, "devel"), Commit: "unknown", GoVersion: runtime.Version()}
+	v := VersionInfo{Version: cmp.Or(version, nextRelease+"-dev"), Commit: "unknown", GoVersion: runtime.Version()}
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return v
