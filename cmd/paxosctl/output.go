@@ -96,7 +96,7 @@ func fromRPC(doing string, err error) error {
 		code = exitGivenUp
 	}
 	message := plain(s.Message())
-	if s.Code() == codes.DeadlineExceeded && message == timedOut {
+	if s.Code() == codes.DeadlineExceeded && message == admin.TimedOut {
 		message = "it did not end in time, and may have happened all the same"
 	}
 	if message != s.Message() && s.Code() == codes.Unavailable {
@@ -114,21 +114,8 @@ type answerError struct {
 func (e *answerError) Unwrap() error           { return e.error }
 func (e *answerError) Reason() *adminpb.Reason { return e.reason }
 
-// dialing is what gRPC and net say around the reason of a failed connection.
-var dialing = regexp.MustCompile(`connection error: desc = "(?:transport: )?(?:Error while dialing: )?((?:[^"\\]|\\.)*)"`)
-var socketCall = regexp.MustCompile(`(?:dial|read|write) tcp \S+: (?:connect|read|write): `)
-
-var timeout = regexp.MustCompile(`context deadline exceeded( while waiting for connections to become ready)?`)
-
-const timedOut = "timed out"
-
-// plain leaves the reason alone of a message that says why a region was not reached.
-func plain(message string) string {
-	message = dialing.ReplaceAllStringFunc(message, func(quoted string) string {
-		return strings.ReplaceAll(dialing.ReplaceAllString(quoted, "$1"), `\"`, `"`)
-	})
-	return timeout.ReplaceAllString(socketCall.ReplaceAllString(message, ""), timedOut)
-}
+// plain is admin.Plain. Older sidecars send their messages as gRPC has worded them.
+func plain(message string) string { return admin.Plain(message) }
 
 // usage gives errors in a command's arguments exit code 2, and says what would be right.
 func usage(check cobra.PositionalArgs) cobra.PositionalArgs {

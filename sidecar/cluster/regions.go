@@ -118,7 +118,7 @@ func (r *Regions) note(region string, clusterID uint64, reply *sidecarpb.RegionR
 		s = r.last[region]
 		s.Name, s.Reachable, s.Healthy, s.CaughtUp, s.Writable, s.LeaseLeft = region, false, false, false, false, 0
 		s.IndexBuilds, s.LogHolds = nil, nil
-		s.Health, s.Problems = "does not answer: "+status.Convert(err).Message(), health.Kinds{health.Unreachable}
+		s.Health, s.Problems = "does not answer: "+admin.Plain(status.Convert(err).Message()), health.Kinds{health.Unreachable}
 		if s.SilentSince = r.now[region].SilentSince; s.SilentSince.IsZero() {
 			s.SilentSince = time.Now().UTC()
 		}
@@ -324,7 +324,7 @@ func statusOf(r *sidecarpb.RegionReply) admin.RegionStatus {
 		LeaseLeft: time.Duration(r.LeaseLeftNs), Chosen: paxosgroup.Slot(r.Chosen), Applied: paxosgroup.Slot(r.Applied),
 		Lag: time.Duration(r.LagNs), CaughtUp: caughtUp(r), Healthy: r.Healthy, Health: r.Health, Problems: health.Received(r.HealthCodes, r.Health),
 		Incarnation: paxosgroup.Incarnation(r.Incarnation), Kind: r.Kind, Base: paxosgroup.Slot(r.Base), Durable: paxosgroup.Slot(r.Durable),
-		FeedNext: paxosgroup.Slot(r.FeedNext), Discarded: r.Discarded,
+		FeedNext: paxosgroup.Slot(r.FeedNext), Discarded: r.Discarded, LogBytes: r.LogBytes, Void: r.VoidEntries,
 		LogLevel: max(int(r.LogLevel), 1), LogLevelMax: max(int(r.LogLevelMax), 1),
 		Unapplied: r.Unapplied, Decoding: r.Decoding, Unfit: r.Unfit, StandsStill: r.StandsStill, IndexBuilds: builds, LogHolds: holds,
 		Comparison: admin.ComparisonOf(r), Liveness: liveness.State(r.Liveness), LogRoom: r.LogRoom, Databases: r.Databases,
@@ -353,7 +353,7 @@ func ReplyOf(s admin.RegionStatus, lease time.Duration) *sidecarpb.RegionReply {
 		LeaseLeftNs: int64(s.LeaseLeft), Chosen: uint64(s.Chosen), Applied: uint64(s.Applied), LagNs: int64(s.Lag),
 		Healthy: s.Healthy, Health: s.Health, HealthCodes: s.Problems.Codes(), LeaseDurationNs: int64(lease),
 		Kind: s.Kind, Base: uint64(s.Base), Durable: uint64(s.Durable), FeedNext: uint64(s.FeedNext), Discarded: s.Discarded,
-		LogLevel: uint32(s.LogLevel), LogLevelMax: uint32(s.LogLevelMax),
+		LogLevel: uint32(s.LogLevel), LogLevelMax: uint32(s.LogLevelMax), LogBytes: s.LogBytes, VoidEntries: s.Void,
 		Unapplied: s.Unapplied, Decoding: s.Decoding, Unfit: s.Unfit, StandsStill: s.StandsStill, IndexBuilds: builds, LogHolds: holds,
 		EqualAtNs: s.Comparison.EqualAtNanoseconds(), RegionsDiffer: s.Comparison.Differ, Comparison: s.Comparison.Note, Liveness: string(s.Liveness), LogRoom: s.LogRoom,
 		Databases: s.Databases,

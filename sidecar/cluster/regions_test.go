@@ -11,10 +11,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"quorate/paxosgroup"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/status/admin"
-	"quorate/sidecar/status/health"
+	"quorate/sidecar/status/admin/admintest"
 )
 
 // A region that hears of no leader names the one that answers it.
@@ -78,18 +77,14 @@ func TestHasLeft(t *testing.T) {
 	left(true, "the leader does not count it")
 }
 
-// TestRegionReply: the other regions learn all of a region's status that they use.
+// Every field of a region's status reaches the other regions, except those that are named here.
 func TestRegionReply(t *testing.T) {
-	want := admin.RegionStatus{
-		Name: "r1", Reachable: true, ReplicaID: 1, Role: admin.RoleLeader, State: admin.StateLeading, Leader: "r1", Writable: true,
-		WritableFor: time.Minute, Ballot: paxosgroup.Ballot{Counter: 2, Replica: 1}, LeaseLeft: time.Second, Base: 3, Chosen: 9, Applied: 9,
-		Lag: time.Millisecond, CaughtUp: true, Healthy: true, Health: "ok, but drained", Problems: health.Kinds{health.Drained}, Incarnation: 7, Kind: "voter", Durable: 8, FeedNext: 5,
-		Discarded: "/lost", LogLevel: 2, LogLevelMax: 3, Unapplied: "slot 4", Decoding: true, Unfit: "behind", Liveness: "slow", StandsStill: true, LogRoom: 1 << 30,
-		IndexBuilds: []admin.IndexBuild{{Token: "a", Index: "i", State: "building", Phase: "scanning", Percent: 40}},
-		Databases:   []string{"app", "shop"},
-		Comparison:  admin.Comparison{EqualAt: time.Unix(60, 0).UTC(), Differ: true, Note: "rows"},
-	}
-	if got := statusOf(ReplyOf(want, time.Second)); !reflect.DeepEqual(got, want) {
+	sent := admintest.Filled()
+	want := sent
+	want.LagSlots, want.SilentSince = 0, time.Time{} // The region that asks works these out.
+	// These are known of the answering region only. The advice that follows from a standing is for that region's machine.
+	want.Drained, want.Electing, want.Standing = false, false, ""
+	if got := statusOf(ReplyOf(sent, time.Second)); !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
 	}
 }

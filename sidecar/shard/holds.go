@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -140,19 +141,31 @@ func (set *Set) reportHolds(shard string, now time.Time, report *health.Report) 
 		return
 	}
 	r := s.space.Retention()
+	var fix string
 	var named []string
 	for _, h := range r.Holds {
 		if !h.Kind.YieldsAtBudget() && h.Bytes > r.Budget.Bytes && h.Age >= LongHold && len(named) < holdsShown {
-			named = append(named, describeHold(h))
+			named, fix = append(named, describeHold(h)), cmp.Or(fix, fixOfHold(h.Kind))
 		}
 	}
 	if len(named) > 0 {
 		report.Add(health.TruncationBlocked, health.Of(fmt.Sprintf("the log exceeds its budget of %s, and is held by %s",
-			seeding.Mebibytes(float64(r.Budget.Bytes)), strings.Join(named, " and ")), health.ShowStatus))
+			seeding.Mebibytes(float64(r.Budget.Bytes)), strings.Join(named, " and ")), fix))
 	}
 }
 
 func describeHold(h shardlog.Hold) string {
 	what := strings.TrimSpace(string(h.Kind) + " " + h.Name)
 	return fmt.Sprintf("%q (%s, for %v)", what, seeding.Mebibytes(float64(h.Bytes)), h.Age.Round(time.Second))
+}
+
+// fixOfHold returns the next step for an operator whose log is held beyond its budget.
+func fixOfHold(kind shardlog.Kind) string {
+	switch kind {
+	case shardlog.Transaction:
+		return "SELECT pid, datname, usename, xact_start FROM pg_stat_activity WHERE backend_xid IS NOT NULL ORDER BY xact_start;"
+	case shardlog.Copies:
+		return health.ShowStatus
+	}
+	return health.ShowLog
 }

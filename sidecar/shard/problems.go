@@ -77,7 +77,7 @@ func (s *Shard) problems(r *admin.RegionStatus, st paxosgroup.Status) *health.Re
 	}
 	p.Add(health.Promoting, health.Of(s.awaited(st.Chosen), health.FollowStatus))
 	if len(s.cfg.Current().RemoteApplyRegions) > 0 && s.set.severalLogs() {
-		p.Add(health.RemoteApply, health.Of("remote_apply_regions has no effect beside shards: take it out of region.yaml in every region", health.ShowStatus))
+		p.Add(health.RemoteApply, health.Of("remote_apply_regions has no effect beside shards: take it out of region.yaml in every region", "paxosctl cluster set remote_apply_regions= # if the cluster has a record"))
 	}
 	if s.role.held {
 		p.Add(health.ReplayHeld, health.Of(heldForImage, health.FollowStatus))

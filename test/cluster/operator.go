@@ -92,7 +92,7 @@ func (c *Cluster) HandOverShard(shard, to string, flags ...string) string {
 
 // answeredLate matches the refusal of a command, before it has changed anything, because a region that runs took
 // longer to answer than the leader waits. Several clusters that share two processors cause that.
-var answeredLate = regexp.MustCompile(`(cannot lead: does not answer: |does not show its region.yaml \()context deadline exceeded|do not answer, or run a version that knows no shards`)
+var answeredLate = regexp.MustCompile(`(cannot lead: does not answer: |does not show its region.yaml \()(context deadline exceeded|timed out)|do not answer, or run a version that knows no shards`)
 
 // repeatsMax bounds how often once repeats a command.
 const repeatsMax = 2

@@ -827,8 +827,10 @@ type RegionReply struct {
 	Liveness        string                 `protobuf:"bytes,70,opt,name=liveness,proto3" json:"liveness,omitempty"`                          // see liveness.State
 	HealthCodes     []string               `protobuf:"bytes,80,rep,name=health_codes,json=healthCodes,proto3" json:"health_codes,omitempty"` // of the problems in health: see health.Kind; empty from older sidecars
 	LogHolds        []*LogHold             `protobuf:"bytes,90,rep,name=log_holds,json=logHolds,proto3" json:"log_holds,omitempty"`
-	LogRoom         int64                  `protobuf:"varint,91,opt,name=log_room,json=logRoom,proto3" json:"log_room,omitempty"` // how much of its log one transaction may take; 0: not known
-	Databases       []string               `protobuf:"bytes,100,rep,name=databases,proto3" json:"databases,omitempty"`            // that it replicates, the first one first
+	LogRoom         int64                  `protobuf:"varint,91,opt,name=log_room,json=logRoom,proto3" json:"log_room,omitempty"`              // how much of its log one transaction may take; 0: not known
+	Databases       []string               `protobuf:"bytes,100,rep,name=databases,proto3" json:"databases,omitempty"`                         // that it replicates, the first one first
+	LogBytes        uint64                 `protobuf:"varint,115,opt,name=log_bytes,json=logBytes,proto3" json:"log_bytes,omitempty"`          // the size of its log on disk; 0 from older sidecars
+	VoidEntries     uint64                 `protobuf:"varint,116,opt,name=void_entries,json=voidEntries,proto3" json:"void_entries,omitempty"` // the void entries that it has delivered since its start
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1127,6 +1129,20 @@ func (x *RegionReply) GetDatabases() []string {
 		return x.Databases
 	}
 	return nil
+}
+
+func (x *RegionReply) GetLogBytes() uint64 {
+	if x != nil {
+		return x.LogBytes
+	}
+	return 0
+}
+
+func (x *RegionReply) GetVoidEntries() uint64 {
+	if x != nil {
+		return x.VoidEntries
+	}
+	return 0
 }
 
 // LogHold is something that keeps a region's log from being truncated: see admin.LogHold.
@@ -1672,7 +1688,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\x0ereplicas_below\x18\x02 \x01(\rR\rreplicasBelow\".\n" +
 	"\rRegionRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\xa6\t\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\xe6\t\n" +
 	"\vRegionReply\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x1d\n" +
 	"\n" +
@@ -1715,7 +1731,9 @@ const file_cluster_proto_rawDesc = "" +
 	"\fhealth_codes\x18P \x03(\tR\vhealthCodes\x125\n" +
 	"\tlog_holds\x18Z \x03(\v2\x18.quorate.sidecar.LogHoldR\blogHolds\x12\x19\n" +
 	"\blog_room\x18[ \x01(\x03R\alogRoom\x12\x1c\n" +
-	"\tdatabases\x18d \x03(\tR\tdatabases\"~\n" +
+	"\tdatabases\x18d \x03(\tR\tdatabases\x12\x1b\n" +
+	"\tlog_bytes\x18s \x01(\x04R\blogBytes\x12!\n" +
+	"\fvoid_entries\x18t \x01(\x04R\vvoidEntries\"~\n" +
 	"\aLogHold\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +

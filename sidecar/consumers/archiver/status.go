@@ -123,7 +123,7 @@ func (a *Archiver) view(now time.Time) admin.BackupView {
 	if silence > lagLong(a.cfg.Region.Backup) {
 		v.Archiver, v.Problems = "", []admin.ProblemView{{
 			Problem: fmt.Sprintf("no region has reported on backups for %v: the leader needs this release, and the section backup in its region.yaml", silence.Round(time.Second)),
-			Fix:     health.ShowStatus,
+			Fix:     "paxosctl version",
 		}}
 	}
 	return v

@@ -10,9 +10,11 @@ type Comparison struct {
 }
 
 func (c Comparison) String() string {
-	text := "no pass has found everything equal yet"
+	text := "the regions have not been compared in full yet"
 	if !c.EqualAt.IsZero() {
 		text = "everything was last found equal on " + c.EqualAt.UTC().Format(time.DateTime) + " UTC"
+	} else if c.Differ {
+		text = "a difference was found"
 	}
 	if c.Note != "" {
 		text += "; " + c.Note

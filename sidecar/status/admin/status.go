@@ -112,7 +112,7 @@ type RegionStatus struct {
 	Kind        string                 `json:"kind"`                   // voter, witness, learner or gateway
 	Durable     paxosgroup.Slot        `json:"durable"`                // the database has everything up to here on disk; 0: none, or not known
 	FeedNext    paxosgroup.Slot        `json:"-"`                      // the leader's feed has published everything below; 0: not known
-	LogBytes    uint64                 `json:"log_bytes"`              // size of the log on disk
+	LogBytes    uint64                 `json:"log_bytes"`              // size of the log on disk; 0: not known
 	LogHolds    []LogHold              `json:"log_holds,omitempty"`    // the largest first
 	LogRoom     int64                  `json:"-"`                      // how much of the log one transaction may take; 0: not known
 	Discarded   string                 `json:"discarded,omitempty"`    // path, on that machine, of the newest file of discarded transactions; empty: none

@@ -1,27 +1,11 @@
 package admin
 
 import (
-	"reflect"
 	"slices"
 	"testing"
-	"time"
 
 	"quorate/paxosgroup"
 )
-
-// TestStatusTravels: a region's status reaches paxosctl whole, apart from what only the
-// sidecars need.
-func TestStatusTravels(t *testing.T) {
-	want := ClusterStatus{Cluster: "c", Region: "r1", Leader: "r2", DurabilityRegions: 1, Phase1: 2, Phase2: 3, Voters: 4, Members: []Member{{3, "r3", "witness"}}, Regions: []RegionStatus{filled()}}
-	got := StatusFromProto(StatusToProto(want))
-	region := &want.Regions[0]
-	region.WritableFor, region.FeedNext, region.LogLevelMax, region.Decoding = 0, 0, 0, false
-	region.Drained, region.StandsStill, region.LogRoom = false, false, 0
-	region.IndexBuilds[0].Token = ""
-	if !reflect.DeepEqual(got, want) {
-		t.Errorf("got  %+v\nwant %+v", got, want)
-	}
-}
 
 // TestCompare: the leader is the region with the highest ballot among those that claim to
 // lead, and lag counts from the highest slot chosen anywhere.
@@ -63,40 +47,6 @@ func TestCompareSilent(t *testing.T) {
 	for i, r := range s.Regions {
 		if got := (Member{r.ReplicaID, r.Name, r.Kind}); got != want[i] {
 			t.Errorf("got %v, want %v", got, want[i])
-		}
-	}
-}
-
-// filled returns a status without a zero value.
-func filled() RegionStatus {
-	var r RegionStatus
-	fill(reflect.ValueOf(&r).Elem())
-	r.LeaseLeft, r.Lag = 1200*time.Millisecond, 1500*time.Millisecond
-	return r
-}
-
-func fill(v reflect.Value) {
-	for i := range v.NumField() {
-		switch f := v.Field(i); f.Kind() {
-		case reflect.String:
-			f.SetString(v.Type().Field(i).Name)
-		case reflect.Bool:
-			f.SetBool(true)
-		case reflect.Slice:
-			f.Set(reflect.MakeSlice(f.Type(), 1, 1))
-			if element := f.Index(0); element.Kind() == reflect.String {
-				element.SetString(v.Type().Field(i).Name)
-			} else {
-				fill(element)
-			}
-		case reflect.Struct:
-			if f.Type() == reflect.TypeFor[time.Time]() {
-				f.Set(reflect.ValueOf(time.Unix(60, 7).UTC()))
-			} else {
-				fill(f)
-			}
-		default:
-			f.Set(reflect.ValueOf(i + 1).Convert(f.Type()))
 		}
 	}
 }

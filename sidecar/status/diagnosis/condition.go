@@ -51,6 +51,9 @@ func ConditionOf(v admin.ClusterStatus) admin.Condition {
 		return warning(ConditionJoining, next, text)
 	}
 	if unwell := where(v, NeedsAttention); len(unwell) > 0 {
+		if !slices.ContainsFunc(unwell, func(r admin.RegionStatus) bool { return !isOnlyBehind(r) }) {
+			return warning(ConditionAttention, showFindings, leader.Name+" leads, and replay has yet to catch up in "+names(unwell))
+		}
 		return warning(ConditionAttention, showFindings, leader.Name+" leads, and there is a problem in "+names(unwell))
 	}
 	if starting := where(v, func(r admin.RegionStatus) bool { return r.Problems.Has(health.Starting) }); len(starting) > 0 {
@@ -62,6 +65,12 @@ func ConditionOf(v admin.ClusterStatus) admin.Condition {
 // NeedsAttention reports whether the HEALTH of a region has more than notes that need no action.
 func NeedsAttention(r admin.RegionStatus) bool {
 	return !r.Healthy || slices.ContainsFunc(health.Received(r.Problems.Codes(), r.Health), health.Kind.NeedsAction)
+}
+
+// isOnlyBehind reports whether lag is all that is wrong with a region. That is usual after the region was down.
+func isOnlyBehind(r admin.RegionStatus) bool {
+	return r.Healthy && r.Problems.Has(health.ReplayLag) &&
+		!slices.ContainsFunc(r.Problems, func(kind health.Kind) bool { return kind != health.ReplayLag && kind.NeedsAction() })
 }
 
 // leaderOf returns the region that leads and hears from a quorum.

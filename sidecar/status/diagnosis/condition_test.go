@@ -38,6 +38,7 @@ func TestCondition(t *testing.T) {
 		{func(r regions) { r[1].Health, r[1].Problems = "starting", health.Kinds{health.Starting} }, ConditionStarting, "not complete in r2", "paxosctl status --watch", 1},
 		{func(r regions) { r[0].Health, r[0].Problems = "ok, but", health.Kinds{health.WriterSlowed} }, ConditionOK, "healthy", "", 1},
 		{func(r regions) { r[0].Problems = health.Kinds{health.WriterSlowed, "of_a_newer_version"} }, ConditionAttention, "a problem in r1", "paxosctl doctor", 1},
+		{func(r regions) { r[1].Problems = health.Kinds{health.ReplayLag} }, ConditionAttention, "yet to catch up in r2", "paxosctl doctor", 1},
 		{func(r regions) { r[1].Health = "ok, but" }, ConditionAttention, "a problem in r2", "paxosctl doctor", 1},
 		{func(r regions) { r[2].Reachable, r[2].SilentSince = false, time.Unix(60, 0) }, ConditionRegionsDown, "1 of 3 regions is down (r3 since 1970-01-01 00:01:00 UTC)", "paxosctl doctor", 0},
 		{func(r regions) { r[2].Reachable, r[2].Standing, r[2].Health = false, admin.StandingJoining, "43 %" }, ConditionJoining, "r3 is joining: 43 %", "paxosctl status --watch", 0},

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
 	"quorate/sidecar/status/health"
 )
@@ -108,8 +109,9 @@ func Unexamined(region string, err error) *diagnosispb.Report {
 	case codes.PermissionDenied:
 		f.Problem, f.Fix = "the region refuses to answer: "+s.Message(), "paxosctl cert show /etc/quorate/*.crt"
 	default:
-		f.Problem += ": " + s.Message()
-		if strings.Contains(s.Message(), "handshake failed") && !hungUp.MatchString(s.Message()) { // the sidecar runs
+		reason := admin.Plain(s.Message())
+		f.Problem += ": " + reason
+		if strings.Contains(reason, "handshake failed") && !hungUp.MatchString(reason) { // the sidecar runs
 			f.Fix = "sha256sum /etc/quorate/ca.crt; paxosctl cert show /etc/quorate/*.crt"
 			if strings.Contains(s.Message(), "has expired") {
 				f.Fix = fmt.Sprintf("paxosctl cert renew --ca-dir ca %s/%[1]s.crt", region)

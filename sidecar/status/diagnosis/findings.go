@@ -2,6 +2,7 @@ package diagnosis
 
 import (
 	"slices"
+	"strings"
 
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
@@ -15,8 +16,11 @@ func Findings(reports []*diagnosispb.Report, quorum Quorum, others ...*diagnosis
 	for _, r := range reports {
 		all = append(all, findingsOf(r, quorum.status)...)
 	}
-	for _, f := range slices.Concat(all, quorum.Findings(), Compare(reports), others) {
-		f = atItsSite(f, reports)
+	all = slices.Concat(all, quorum.Findings(), Compare(reports), others)
+	for _, f := range all {
+		if f = atItsSite(f, reports); f.GetFix() == health.ShowStatus {
+			f.Fix = fixOfConsequence(f, all)
+		}
 		if f.GetSeverity() == SeverityError {
 			errs = append(errs, f)
 		} else {
@@ -24,6 +28,24 @@ func Findings(reports []*diagnosispb.Report, quorum Quorum, others ...*diagnosis
 		}
 	}
 	return append(errs, warnings...)
+}
+
+// fixOfConsequence returns the fix of a finding whose cause lies in other regions. It points to their findings, because
+// paxosctl status would only send the operator back to paxosctl doctor.
+func fixOfConsequence(consequence *diagnosispb.Finding, all []*diagnosispb.Finding) string {
+	var causes []string
+	for _, severity := range []string{SeverityError, SeverityWarning} {
+		for _, f := range all {
+			if region := f.GetRegion(); f.GetSeverity() == severity && region != "" && region != consequence.GetRegion() &&
+				f.GetFix() != health.ShowStatus && !slices.Contains(causes, region) {
+				causes = append(causes, region)
+			}
+		}
+		if len(causes) > 0 {
+			return "# This ends when you have fixed what is listed for " + strings.Join(causes, ", ") + "."
+		}
+	}
+	return health.FollowStatus + " # no other region reports a cause, so this should pass"
 }
 
 // findingsOf returns those of a report that need action. A region that does not answer because it is on its way in has not failed.

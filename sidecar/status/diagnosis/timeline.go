@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
 	"quorate/tracing/recent"
 )
@@ -30,7 +31,7 @@ func Passage(ctx context.Context, region string, conn grpc.ClientConnInterface, 
 	case status.Code(err) == codes.Unimplemented:
 		return &diagnosispb.Passage{Region: region, Unanswered: "its sidecar runs a version that cannot tell"}
 	case err != nil:
-		return &diagnosispb.Passage{Region: region, Unanswered: "does not answer: " + status.Convert(err).Message()}
+		return &diagnosispb.Passage{Region: region, Unanswered: "does not answer: " + admin.Plain(status.Convert(err).Message())}
 	case len(reply.GetPassages()) != 1:
 		return &diagnosispb.Passage{Region: region, Unanswered: "does not know the slot"}
 	}

@@ -7,6 +7,7 @@ import (
 
 // Commands that show more, where no command fixes a problem.
 const (
+	// ShowStatus is for a problem whose cause lies in another region. paxosctl doctor points to that region's findings instead.
 	ShowStatus   = "paxosctl status"
 	FollowStatus = "paxosctl status --watch"
 	CheckServer  = "sudo -u postgres quorate check --config /etc/quorate/region.yaml"

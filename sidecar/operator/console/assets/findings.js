@@ -12,7 +12,7 @@ export function showFindings({viewer, doctor}) {
       const where = group.map(f => f.region).filter(Boolean).join(', ');
       return html('div', {class: 'item'},
         html('p', {}, badge(severity === 'error' ? 'bad' : 'warn', severity), ' ', where && html('strong', {}, where, ': '), plain(problem)),
-        fix && copyable('', fix));
+        fix && (fix.startsWith('# ') ? note(fix.slice(2)) : copyable('', fix)));
     }),
     note(`Examined at ${moment(doctor.at)}. Run a fix on the machine of the region named, and SQL in its database.`));
 }

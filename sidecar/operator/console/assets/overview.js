@@ -44,7 +44,7 @@ function showDatabases([first, ...further]) {
 
 function showComparison({equal_at, differ, note: more}) {
   show('comparison', note(differ && [badge('bad', 'regions differ'), ' '],
-    equal_at ? `Everything was last found equal on ${moment(equal_at)}` : 'No pass has found everything equal yet', more ? `; ${plain(more)}.` : '.'));
+    equal_at ? `Everything was last found equal on ${moment(equal_at)}` : differ ? 'A difference was found' : 'The regions have not been compared in full yet', more ? `; ${plain(more)}.` : '.'));
 }
 
 function showCondition({severity, summary, next}, viewer) {

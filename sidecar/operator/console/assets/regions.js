@@ -92,11 +92,13 @@ function showMatrix({state, trips}) {
 
 function showLinks({state, links}) {
   const leader = writer(state)?.name;
+  const down = name => state.regions.some(r => r.name === name && !r.reachable && !joining(r));
   const trouble = link => link.drops_large_packets ? badge('bad', 'drops large packets') : link.full ? badge('warn', 'full') : null;
   const rows = Object.entries(links).flatMap(([from, all]) => Object.entries(all)
     .filter(([, link]) => from === leader || link.loss > 0 || trouble(link))
     .map(([to, link]) => ({cells: [regionName(state, from), regionName(state, to), (link.bytes_per_second * 8 / 1e6).toFixed(1),
-      link.loss > 0 ? `${(100 * link.loss).toFixed(1)} %` : muted('–'), trouble(link) ?? muted(link.algorithm)]})));
+      link.loss > 0 ? `${(100 * link.loss).toFixed(1)} %` : muted('–'),
+      down(to) ? badge('bad', 'down') : trouble(link) ?? html('span', {class: 'muted', title: link.algorithm && `congestion control: ${link.algorithm}`}, 'ok')]})));
   show('links', table(['From', 'To', '#Mbit/s', '#Lost', 'State'], rows));
 }
 
