@@ -31,7 +31,7 @@ The last seconds are not archived yet: paxosctl backup now --log-only stores the
 listed under their partition: --table 'orders*' finds all whose names begin so. The exit code
 is 6 if a part of the log could not be searched.
 
-` + storeHelp + "\n\n" + addressingHelp + "\n\n" + exitCodesHelp,
+` + storeHelp,
 		Example: "  paxosctl backup find --table orders --op delete --min-rows 100 --since 2h\n  paxosctl backup find --op ddl --from s3://backups/shop --ca ca.crt --identity backup.key",
 		Args:    usage(cobra.NoArgs),
 	}

@@ -79,9 +79,7 @@ func backupStatusCommand(a *addressing) *cobra.Command {
 		Short: "Show which moments can be restored, and what is wrong",
 		Long: `Show which moments can be restored, how far the archive is behind, and what is wrong. The
 region that leads reads the store for this. In an idle cluster the period ends up to an
-hour ago, although every commit is in the store.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+hour ago, although every commit is in the store.`,
 		Example: "  paxosctl backup status\n  paxosctl backup status -o json | jq .lag_seconds",
 		Args:    usage(cobra.NoArgs),
 	}
@@ -112,9 +110,7 @@ func backupNowCommand(a *addressing) *cobra.Command {
 		Use:   "now",
 		Short: "Store the log and an image now",
 		Long: `Store every commit that was acknowledged so far, and a new image. The command returns when
-both are in the store; interrupting it abandons the image.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+both are in the store; interrupting it abandons the image.`,
 		Example: "  paxosctl backup now\n  paxosctl backup now --log-only    # before a restore to a moment ago",
 		Args:    usage(cobra.NoArgs),
 	}

@@ -97,7 +97,7 @@ func backupListCommand(a *addressing) *cobra.Command {
 		Long: `List the images in the store, and the periods that the archive says can be restored. It
 needs no private key. paxosctl backup verify checks every object.
 
-` + storeHelp + "\n\n" + addressingHelp + "\n\n" + exitCodesHelp,
+` + storeHelp,
 		Example: "  paxosctl backup list\n  paxosctl backup list --from s3://backups/shop --ca ca.crt",
 		Args:    usage(cobra.NoArgs),
 	}
@@ -168,7 +168,7 @@ is older than that stays, with all log after it, so the last image is never dele
 The leader does this by itself, with backup.keep. With backup.keep: 0s the regions need no
 right to delete: run this command from another machine. It needs no private key.
 
-` + storeHelp + "\n\n" + addressingHelp + "\n\n" + exitCodesHelp,
+` + storeHelp,
 		Example: "  paxosctl backup expire --keep 336h --dry-run\n  paxosctl backup expire --keep 336h --from s3://backups/shop --ca ca.crt",
 		Args:    usage(cobra.NoArgs),
 	}

@@ -29,7 +29,7 @@ The exit code is 6 if an object is damaged, foreign or lost, or if the latest co
 restored. Gaps and holes that the regions have recorded, and that an image has followed, are
 only listed. It is 7 if restored rows differ.
 
-` + storeHelp + "\n\n" + addressingHelp + "\n\n" + exitCodesHelp,
+` + storeHelp,
 		Example: "  paxosctl backup verify\n  paxosctl backup verify --from s3://backups/shop --ca ca.crt",
 		Args:    usage(cobra.NoArgs),
 	}

@@ -30,9 +30,7 @@ func certCommand() *cobra.Command {
 		Short: "Make and renew the certificates of regions and operators",
 		Long: `Make and renew certificates if you have no CA. Certificates of any other CA work too,
 if they have the URI quorate://CLUSTER/REGION or quorate://CLUSTER/role/ROLE as a
-subject alternative name, and the extended key usages for servers and clients.
-
-` + exitCodesHelp,
+subject alternative name, and the extended key usages for servers and clients.`,
 		Args: usage(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
@@ -45,7 +43,7 @@ func certInitCommand(dir *string) *cobra.Command {
 	return &cobra.Command{
 		Use:     "init CLUSTER",
 		Short:   "Make the CA of a cluster",
-		Long:    "Make the CA of a cluster, ca.crt and ca.key. Keep ca.key off the regions' machines.\n\n" + exitCodesHelp,
+		Long:    "Make the CA of a cluster, ca.crt and ca.key. Keep ca.key off the regions' machines.",
 		Example: "  paxosctl cert init prod --ca-dir ./prod-ca",
 		Args:    usage(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -94,9 +92,7 @@ Roles:
   read     see how the regions are: status, leader, version, the HTTP pages
   operate  also move the leadership, read the log, compare databases
   admin    also change members and data, and write to the change feed's NATS server
-  feed     subscribe to the change feed, and nothing else
-
-` + exitCodesHelp,
+  feed     subscribe to the change feed, and nothing else`,
 		Example: `  paxosctl cert issue --region r1 --ca-dir ./prod-ca --out ./r1
   paxosctl cert issue --role operate --name alice --ca-dir ./prod-ca`,
 		Args: usage(cobra.NoArgs),
@@ -156,9 +152,7 @@ func certRenewCommand(dir *string) *cobra.Command {
 		Short: "Renew certificates, in place",
 		Long: `Replace certificates by new ones for the same holders and keys. Only the files given
 change; the keys are not needed. A sidecar loads its new certificate within 10 s,
-without a restart.
-
-` + exitCodesHelp,
+without a restart.`,
 		Example: "  paxosctl cert renew r1.crt r2.crt r3.crt --ca-dir ./prod-ca",
 		Args:    usage(cobra.MinimumNArgs(1)),
 	}
@@ -186,7 +180,7 @@ func certShowCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "show FILE ...",
 		Short:   "Show who holds certificates, and when they expire",
-		Long:    "Show who holds certificates, and when they expire.\n\n" + exitCodesHelp,
+		Long:    "Show who holds certificates, and when they expire.",
 		Example: "  paxosctl cert show /etc/quorate/*.crt",
 		Args:    usage(cobra.MinimumNArgs(1)),
 	}

@@ -16,8 +16,6 @@ import (
 	"quorate/sidecar/host/config"
 )
 
-const changeHelp = "\n\n" + addressingHelp + "\n\n" + exitCodesHelp
-
 func clusterCommand(a *addressing) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cluster",
@@ -41,7 +39,7 @@ func clusterAdoptCommand(a *addressing) *cobra.Command {
 		Short: "Make the cluster record from the regions' files",
 		Long: `Make the cluster record from the regions' files. All regions must be up and upgraded,
 and their files must agree. Afterwards the files only offer addresses, and their shared
-settings no longer count. This cannot be undone.` + changeHelp,
+settings no longer count. This cannot be undone.`,
 		Example: "  paxosctl cluster adopt --dry-run\n  paxosctl cluster adopt",
 		Args:    usage(cobra.NoArgs),
 	}
@@ -131,7 +129,7 @@ func clusterShowCommand(a *addressing) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "show",
 		Short:   "Show the regions and the shared settings",
-		Long:    "Show the regions and the shared settings. A region's STATE is member, drained, invited,\nexpired (its token), joining or leaving." + changeHelp,
+		Long:    "Show the regions and the shared settings. A region's STATE is member, drained, invited,\nexpired (its token), joining or leaving.",
 		Example: "  paxosctl cluster show\n  paxosctl cluster show -o json",
 		Args:    usage(cobra.NoArgs),
 	}
@@ -172,7 +170,7 @@ func clusterSetCommand(a *addressing) *cobra.Command {
 		Short: "Change shared settings while the cluster runs",
 		Long: `Change shared settings in all regions while clients write. They are checked together,
 as in a region.yaml, before any is changed. KEY= restores the default, and a list is
-separated by commas. consensus.window_* take effect at each sidecar's next start.` + changeHelp,
+separated by commas. consensus.window_* take effect at each sidecar's next start.`,
 		Example: "  paxosctl cluster set consensus.lease_duration=3s\n  paxosctl cluster set preferred_leader=r2 leader_hand_back=true --reason 'clients have moved'",
 		Args:    usage(cobra.MinimumNArgs(1)),
 	}
@@ -188,7 +186,7 @@ func clusterExportCommand(a *addressing) *cobra.Command {
 	return &cobra.Command{
 		Use:     "export",
 		Short:   "Print the regions and the shared settings as YAML",
-		Long:    "Print the regions and the shared settings as YAML, for paxosctl cluster apply." + changeHelp,
+		Long:    "Print the regions and the shared settings as YAML, for paxosctl cluster apply.",
 		Example: "  paxosctl cluster export >cluster.yaml",
 		Args:    usage(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -208,7 +206,7 @@ func clusterApplyCommand(a *addressing) *cobra.Command {
 		Long: `Make the regions and the shared settings those of a file from paxosctl cluster export,
 in one change. A region that the file lacks is removed, and a setting gets its default. A
 new region joins with quorate join --seed. The change is refused if the record is no
-longer at the file's version; a file without that line replaces any.` + changeHelp,
+longer at the file's version; a file without that line replaces any.`,
 		Example: "  paxosctl cluster apply -f cluster.yaml --dry-run\n  paxosctl cluster apply -f cluster.yaml",
 		Args:    usage(cobra.NoArgs),
 	}

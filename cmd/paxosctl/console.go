@@ -24,9 +24,7 @@ func consoleCommand(a *addressing) *cobra.Command {
 		Short: "Show the cluster live in a browser",
 		Long: `Serve the sidecars' console on this machine, until Ctrl-C, and print its address. The
 browser needs no certificate: paxosctl presents the operator's. The console only reads, and
-shows no rows. While it runs, every user of this machine can open it.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+shows no rows. While it runs, every user of this machine can open it.`,
 		Example: `  paxosctl console
   paxosctl console --listen 127.0.0.1:7470 --jaeger https://jaeger.example.com`,
 		Args: usage(cobra.NoArgs),

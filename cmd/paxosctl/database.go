@@ -32,9 +32,7 @@ func replicateCommand(a *addressing) *cobra.Command {
 server had it before the cluster could replicate several. Let that server's region lead first.
 
 The database's sessions are ended, and its content goes through the log as one transaction.
-See docs/guides/databases.md.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+See docs/guides/databases.md.`,
 		Example: "  paxosctl database replicate shop",
 		Args:    usage(cobra.ExactArgs(1)),
 	}

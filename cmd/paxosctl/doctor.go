@@ -48,9 +48,7 @@ every region from being seeded. That takes as long as pg_dump --schema-only and 
 and needs a certificate with role admin.
 
 Run commands on the machine of the region named, and SQL in its database. What a fix
-writes in capitals, such as VERSION, is yours to fill in.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+writes in capitals, such as VERSION, is yours to fill in.`,
 		Example: `  paxosctl doctor
   paxosctl doctor --schema
   paxosctl doctor -o json | jq -r '.findings[] | select(.severity == "error") | .fix'`,

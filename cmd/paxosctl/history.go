@@ -27,9 +27,7 @@ func historyCommand(a *addressing) *cobra.Command {
 		Short: "Show who changed what, when and why",
 		Long: `Show the commands that have changed the cluster or tried to, oldest first. WHO is the name
 in the operator's certificate or, without TLS, what paxosctl reported of itself. Each of
-these commands takes --reason. In SQL: quorate.history.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+these commands takes --reason. In SQL: quorate.history.`,
 		Example: "  paxosctl history\n  paxosctl history --limit 0 -o json",
 		Args:    usage(cobra.NoArgs),
 	}

@@ -39,9 +39,7 @@ func leaderCommand(a *addressing) *cobra.Command {
 		Short: "Print the region that leads",
 		Long: `Print the name of the region that leads, and nothing else: writes go there. If several
 regions believe that they lead, the one with the highest ballot counts. With --shard it
-is the region that takes the writes of that shard.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+is the region that takes the writes of that shard.`,
 		Example: `  paxosctl leader
   psql "$(paxosctl dev dsn $(paxosctl leader))"
   paxosctl leader --shard eu
@@ -74,7 +72,7 @@ is the region that takes the writes of that shard.
 
 func leaderTransferCommand(a *addressing) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "transfer --to REGION",
+		Use:   "transfer (REGION | --to REGION)",
 		Short: "Transfer leadership to a region",
 		Long: `Transfer leadership to a region and wait until it takes writes. No acknowledged commit
 is lost.
@@ -88,13 +86,11 @@ The command prints how long writes paused, from when the old leader began to ref
 them until the new one took them, and how much of that was spent on finishing
 transactions in flight. Clients of the gateways may have to wait earlier, for the open
 transactions of others; the pause begins with the first of them. The rest is two round
-trips between regions, and some work in the databases.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
-		Example: `  paxosctl leader transfer --to r2
+trips between regions, and some work in the databases.`,
+		Example: `  paxosctl leader transfer r2
   paxosctl leader transfer --to r2 --timeout 10s -o json
-  paxosctl leader transfer --to r2 --force`,
-		Args: usage(cobra.NoArgs),
+  paxosctl leader transfer r2 --force`,
+		Args: usage(cobra.MaximumNArgs(1)),
 	}
 	to := cmd.Flags().String("to", "", "`region` that becomes the leader")
 	timeout := cmd.Flags().Duration("timeout", time.Minute, "how long to wait")
@@ -102,7 +98,13 @@ trips between regions, and some work in the databases.
 	force := cmd.Flags().Bool("force", false, "end long transactions instead of waiting for them")
 	shard := cmd.Flags().String("shard", "", "`name` of the shard, if it is not main")
 	output := addOutputFlag(cmd)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args) == 1 {
+			if *to != "" && *to != args[0] {
+				return coded(exitUsage, "%s or --to %s? Name only one region", args[0], *to)
+			}
+			*to = args[0]
+		}
 		if *to == "" {
 			return coded(exitUsage, "--to is missing: which region becomes the leader?")
 		}

@@ -36,9 +36,7 @@ func logReadCommand(a *addressing) *cobra.Command {
 		Use:   "read",
 		Short: "Print log entries",
 		Long: `Print the chosen entries of the log in slot order, including void ones, from the first
-region that can read it. With -o json every entry is one line of JSON.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+region that can read it. With -o json every entry is one line of JSON.`,
 		Example: `  paxosctl log read
   paxosctl log read --from 4711 --limit 1 --changes
   paxosctl log read --shard eu

@@ -45,7 +45,8 @@ var errSilent = errors.New("printed already")
 func newRootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:           "paxosctl",
-		Short:         "Show and control a Quorate cluster, or run one on this machine",
+		Short:         rootSummary,
+		Long:          rootSummary + "\n\n" + commonHelp,
 		Version:       admin.Build().Version,
 		SilenceUsage:  true,
 		SilenceErrors: true,
@@ -83,6 +84,7 @@ func newRootCommand() *cobra.Command {
 		manual.Command(),
 	)
 	a.concludeActs(root)
+	arrangeHelp(root)
 	root.AddCommand(suggestions()...)
 	return root
 }

@@ -39,7 +39,7 @@ func memberListCommand(a *addressing) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list",
 		Short:   "List the members and the quorums in force",
-		Long:    "List the members and the quorums in force.\n\n" + addressingHelp + "\n\n" + exitCodesHelp,
+		Long:    "List the members and the quorums in force.",
 		Example: "  paxosctl member list\n  paxosctl member list -o json",
 		Args:    usage(cobra.NoArgs),
 	}
@@ -83,9 +83,7 @@ func memberApplyCommand(a *addressing) *cobra.Command {
 listed, and quorums, all in one change. During the change every decision needs both the
 old and the new quorum, so that it can be interrupted safely. A leader that may no longer
 lead hands leadership over first. New regions are not added here: a new region joins when
-its sidecar starts.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+its sidecar starts.`,
 		Example: "  paxosctl member apply --dry-run\n  paxosctl member apply",
 		Args:    usage(cobra.NoArgs),
 	}

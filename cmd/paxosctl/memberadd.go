@@ -50,7 +50,7 @@ func memberAddCommand(a *addressing) *cobra.Command {
 		Use:   "add REGION ... --peer HOST:PORT ...",
 		Short: "Add regions to the cluster",
 		Long: `Add regions to the cluster. Each is seeded, and gets its vote when it has caught up.
-A gateway has no database and no vote: it takes the sessions of applications to the leader.` + invitationHelp + changeHelp,
+A gateway has no database and no vote: it takes the sessions of applications to the leader.` + invitationHelp,
 		Example: `  paxosctl member add r4 --peer r4.example.com:7460 --ca-dir ca
   paxosctl member add r4 r5 --peer 10.4.0.5:7460 --peer 10.5.0.5:7460 --ca-dir ca
   paxosctl member add app1 --kind gateway --peer 10.1.0.20:7460 --ca-dir ca`,
@@ -66,7 +66,7 @@ func memberReplaceCommand(a *addressing) *cobra.Command {
 		Use:   "replace REGION",
 		Short: "Give a region a new machine",
 		Long: `Give a region a new machine, when the old one is lost or stopped. The new one is seeded,
-and takes the vote of the old one when it has caught up. The old one cannot come back.` + invitationHelp + changeHelp,
+and takes the vote of the old one when it has caught up. The old one cannot come back.` + invitationHelp,
 		Example: "  paxosctl member replace r2 --peer r2b.example.com:7460 --ca-dir ca",
 		Args:    usage(cobra.ExactArgs(1)),
 	}

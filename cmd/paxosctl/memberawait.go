@@ -34,9 +34,7 @@ func memberAwaitCommand(a *addressing) *cobra.Command {
 		Long: `Wait until a region works: its own sidecar answers, has no fault, and has caught up with a
 leader. A region of a cluster that has not been created yet counts too, if it is ready and
 waits only for other regions. Nothing is changed. Each new reason to wait is printed on
-stderr. The Helm chart runs this command after an installation, an upgrade or a rollback.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+stderr. The Helm chart runs this command after an installation, an upgrade or a rollback.`,
 		Example: "  paxosctl member await r2\n  paxosctl member await r2 --addr 10.2.0.5:7461 --timeout 1h",
 		Args:    usage(cobra.ExactArgs(1)),
 	}

@@ -29,7 +29,7 @@ func memberRemoveCommand(a *addressing) *cobra.Command {
 		Long: `Remove regions from the cluster, or withdraw their invitations. A region that leads
 hands over first. The change is refused unless the regions that answer are a quorum
 afterwards, in every shard. The command returns when the regions can be switched off.
-If fewer than three voters would be left, it asks first at a terminal, and warns otherwise.` + changeHelp,
+If fewer than three voters would be left, it asks first at a terminal, and warns otherwise.`,
 		Example: "  paxosctl member remove r3 --dry-run\n  paxosctl member remove r4 r5 --reason 'contract ended'",
 		Args:    usage(cobra.MinimumNArgs(1)),
 	}
@@ -162,7 +162,7 @@ func memberSetCommand(a *addressing) *cobra.Command {
 up. A witness or a gateway has no database, so it cannot get another kind, and no region
 becomes a gateway. The other regions dial a new address at once, whatever their files say;
 the region's own listen.peer stays in its file. For another machine, use paxosctl member
-replace.` + changeHelp,
+replace.`,
 		Example: "  paxosctl member set r1 --peer 10.1.0.9:7460\n  paxosctl member set r4 --kind learner",
 		Args:    usage(cobra.ExactArgs(1)),
 	}

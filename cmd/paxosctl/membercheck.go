@@ -30,9 +30,7 @@ func memberCheckCommand(a *addressing) *cobra.Command {
 other regions are a healthy quorum, of which one can lead. A region whose database is out
 of service passes unless its restart would stop writes that go on now, because the restart
 may be the repair. Nothing is changed, and the cluster needs no record. The Helm chart runs
-this command before an upgrade.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+this command before an upgrade.`,
 		Example: "  paxosctl member check r2\n  paxosctl member check r2 --addr 10.2.0.5:7461 --cluster shop --postgres 18",
 		Args:    usage(cobra.ExactArgs(1)),
 	}

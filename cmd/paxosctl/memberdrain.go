@@ -23,7 +23,7 @@ there between two transactions. No transaction is ended. It still votes and repl
 leads if no other region can.
 
 The drain is refused unless the other regions that answer, and are not drained, are a
-quorum in every shard. The command returns when the region can be switched off.` + changeHelp,
+quorum in every shard. The command returns when the region can be switched off.`,
 		Example: "  paxosctl member drain r2 --reason 'new kernel'\n  paxosctl member drain r2 --dry-run",
 		Args:    usage(cobra.ExactArgs(1)),
 	}
@@ -75,7 +75,7 @@ func memberUndrainCommand(a *addressing) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "undrain REGION",
 		Short:   "Put a drained region back in service",
-		Long:    "Put a drained region back in service. The shards that prefer it return to it, and so does\nmain with leader_hand_back." + changeHelp,
+		Long:    "Put a drained region back in service. The shards that prefer it return to it, and so does\nmain with leader_hand_back.",
 		Example: "  paxosctl member undrain r2",
 		Args:    usage(cobra.ExactArgs(1)),
 	}

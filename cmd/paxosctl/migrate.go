@@ -40,9 +40,7 @@ PGOPTIONS, such as JDBC, needs options=-cquorate.shard=main if the role's settin
 public would take it to another shard.
 
 Stdout is the command's alone. Paxosctl prints on stderr how long writes paused; with
--o json that is the last line.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+-o json that is the last line.`,
 		Example: `  paxosctl shard migrate eu -- psql -v ON_ERROR_STOP=1 -f change.sql
   paxosctl shard migrate eu -- sh -c 'flyway -url="jdbc:postgresql://$PGHOST:$PGPORT/$PGDATABASE" migrate'`,
 		Args: func(cmd *cobra.Command, args []string) error {

@@ -115,9 +115,7 @@ the survivors are a quorum. Save the output for paxosctl recover apply.
 
 With --from-database, the database of that region becomes the cluster's as it is, and all
 others are seeded from it. A quorum must answer, or --lost must name the other regions. It is
-refused while a region takes writes. The plan says whether an acknowledged commit may be lost.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+refused while a region takes writes. The plan says whether an acknowledged commit may be lost.`,
 		Example: "  paxosctl recover plan --lost r1,r2,r3 > plan\n  paxosctl recover plan --from-database r2 > plan",
 		Args:    usage(cobra.NoArgs),
 	}
@@ -154,9 +152,7 @@ func recoverApplyCommand(a *addressing) *cobra.Command {
 		Long: `Freeze the survivors, give each the merged logs, and have them go on as a cluster with a
 new id. PLAN is a file with the output of paxosctl recover plan, or - for standard input.
 It is refused if less would be kept than the plan says. If it is interrupted, repeat it.
-Each survivor needs room for a second copy of its log.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+Each survivor needs room for a second copy of its log.`,
 		Example: "  paxosctl recover apply plan --accept-data-loss --reason 'fire in the data centre'",
 		Args:    usage(cobra.ExactArgs(1)),
 	}
@@ -255,9 +251,7 @@ func recoverCancelCommand(a *addressing) *cobra.Command {
 		Use:   "cancel",
 		Short: "Take back a recovery that was interrupted",
 		Long: `Let the survivors take part in the old cluster again, after an apply that was interrupted.
-All of them must answer. It is refused once one has switched to the new cluster.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+All of them must answer. It is refused once one has switched to the new cluster.`,
 		Example: "  paxosctl recover cancel --reason 'r2 is back'",
 		Args:    usage(cobra.NoArgs),
 	}

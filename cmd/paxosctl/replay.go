@@ -46,9 +46,7 @@ func replayListCommand(a *addressing) *cobra.Command {
 		Short: "List the entries that could not be applied, and how each was resolved",
 		Long: `List the entries that a region could not apply to its database, the newest last: slot
 and transaction, the statement or the row, what was expected and what was found, and
-how it was resolved. String constants in statements are left out.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+how it was resolved. String constants in statements are left out.`,
 		Example: "  paxosctl replay list\n  paxosctl replay list -o json | jq '.[] | select(.ended | not)'",
 		Args:    usage(cobra.NoArgs),
 	}
@@ -124,7 +122,7 @@ func mendCommand(a *addressing, how, short, long string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     how + " --region REGION",
 		Short:   short,
-		Long:    long + "\n\n" + addressingHelp + "\n\n" + exitCodesHelp,
+		Long:    long,
 		Example: "  paxosctl replay " + how + " --region r2",
 		Args:    usage(cobra.NoArgs),
 	}
@@ -143,9 +141,7 @@ func skipCommand(a *addressing) *cobra.Command {
 the others, and later entries may fail because of that. This is recorded, and shown by
 paxosctl status until the region is re-seeded.
 
-Use it only if no region is left that has applied the entry.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+Use it only if no region is left that has applied the entry.`,
 		Example: "  paxosctl replay skip --region r2 --slot 8812 --accept-difference",
 		Args:    usage(cobra.NoArgs),
 	}

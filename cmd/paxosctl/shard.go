@@ -38,7 +38,7 @@ func shardListCommand(a *addressing) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list",
 		Short:   "List the shards and who leads them",
-		Long:    "List the shards, with their schemas and the region that takes their writes.\n\n" + addressingHelp + "\n\n" + exitCodesHelp,
+		Long:    "List the shards, with their schemas and the region that takes their writes.",
 		Example: "  paxosctl shard list",
 		Args:    usage(cobra.NoArgs),
 	}
@@ -96,9 +96,7 @@ func shardCreateCommand(a *addressing) *cobra.Command {
 		Use:   "create NAME --schema SCHEMA --leader REGION",
 		Short: "Make a shard of one or more schemas",
 		Long: `Make a shard of all tables in one or more schemas, led by a region near their users. The
-tables may exist already.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+tables may exist already.`,
 		Example: "  paxosctl shard create eu --schema eu --leader frankfurt",
 		Args:    usage(cobra.ExactArgs(1)),
 	}
@@ -145,7 +143,7 @@ func shardMoveCommand(a *addressing, step, short, long string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     step + " NAME",
 		Short:   short,
-		Long:    long + "\n\n" + addressingHelp + "\n\n" + exitCodesHelp,
+		Long:    long,
 		Example: "  paxosctl shard " + step + " eu",
 		Args:    usage(cobra.ExactArgs(1)),
 	}

@@ -11,9 +11,7 @@ import (
 )
 
 const shardChangeHelp = `The shards concerned are folded meanwhile, so their writes pause for a moment before and
-after, and their unlogged tables are emptied.
-
-` + addressingHelp + "\n\n" + exitCodesHelp
+after, and their unlogged tables are emptied.`
 
 func shardSetCommand(a *addressing) *cobra.Command {
 	cmd := &cobra.Command{

@@ -107,9 +107,7 @@ func slotListCommand(a *addressing) *cobra.Command {
 		Short: "List the replication slots, and how far behind their consumers are",
 		Long: `List the cluster's replication slots, and the roles that may create them. BEHIND counts
 entries of the log. KEEPS counts the whole files of the log, except the newest, that must
-stay for the slot: it is lost when they reach log.max_bytes.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+stay for the slot: it is lost when they reach log.max_bytes.`,
 		Example: "  paxosctl slot list",
 		Args:    usage(cobra.NoArgs),
 	}
@@ -164,9 +162,7 @@ of one server's. The role needs SELECT on the published tables, and no REPLICATI
 
 --tables says how its consumer knows tables. Each region has its own table OIDs.
   by-name    PostgreSQL, Debezium: it goes on whichever region leads.
-  by-number  It stores OIDs, and waits until the region leads in which the slot was created.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+  by-number  It stores OIDs, and waits until the region leads in which the slot was created.`,
 		Example: "  paxosctl slot allow copier --tables by-name\n  paxosctl slot allow eu_copier --tables by-name --shard eu",
 		Args:    usage(cobra.ExactArgs(1)),
 	}
@@ -187,7 +183,7 @@ func slotDisallowCommand(a *addressing) *cobra.Command {
 	return &cobra.Command{
 		Use:     "disallow ROLE",
 		Short:   "Take back paxosctl slot allow",
-		Long:    "Keep a role from creating replication slots of the cluster. Drop its slots first.\n\n" + addressingHelp + "\n\n" + exitCodesHelp,
+		Long:    "Keep a role from creating replication slots of the cluster. Drop its slots first.",
 		Example: "  paxosctl slot disallow copier",
 		Args:    usage(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -201,7 +197,7 @@ func slotDropCommand(a *addressing) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "drop NAME",
 		Short:   "Drop a replication slot",
-		Long:    "Drop a replication slot of the cluster. Its consumer cannot go on, and must copy its\ntables again.\n\n" + addressingHelp + "\n\n" + exitCodesHelp,
+		Long:    "Drop a replication slot of the cluster. Its consumer cannot go on, and must copy its\ntables again.",
 		Example: "  paxosctl slot drop shop",
 		Args:    usage(cobra.ExactArgs(1)),
 	}

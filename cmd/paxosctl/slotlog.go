@@ -115,9 +115,7 @@ sound and what they hold.
 An incomplete write at the very end of the log is no damage: a crash interrupted it
 before anything depended on it, and the next start removes it. Anything else that fails
 its checksum is damage: flushed data has changed. For each file, the first damaged offset
-is printed, and what can still be read after it.
-
-` + exitCodesHelp,
+is printed, and what can still be read after it.`,
 		Example: `  paxosctl log verify /var/lib/quorate/log
   paxosctl log verify /disk1/log /disk2/log -o json | jq '.[] | select(.sound | not)'`,
 		Args: usage(cobra.MinimumNArgs(1)),
@@ -310,9 +308,7 @@ entries that were accepted but never chosen, or accepted several times.
 ` + offlineHelp + `
 
 From a damaged log, everything that can be read is printed; records after the damage are
-marked. With -o json every record is one line of JSON.
-
-` + exitCodesHelp,
+marked. With -o json every record is one line of JSON.`,
 		Example: `  paxosctl log dump /var/lib/quorate/log | less
   paxosctl log dump /var/lib/quorate/log --group 1 --from 4711 --to 4720
   paxosctl log dump /var/lib/quorate/log --payload base64 -o json | jq -r 'select(.slot == 4711) | .payload' | base64 -d`,

@@ -69,6 +69,7 @@ func printSlowest(w io.Writer, v admin.SlowestView, within time.Duration) error 
 	} else if err := printTable(w, rows); err != nil {
 		return err
 	}
+	printCauses(w, v.Commits)
 	if v.CoveredMS < inMilliseconds(within) {
 		covered := (time.Duration(v.CoveredMS) * time.Millisecond).Truncate(100 * time.Millisecond)
 		fmt.Fprintf(w, "The list covers only the last %v of %v, because the regions have forgotten older commits.\n", covered, within)
@@ -79,4 +80,17 @@ func printSlowest(w io.Writer, v admin.SlowestView, within time.Duration) error 
 		}
 	}
 	return nil
+}
+
+// printCauses says once what each cause in the list means.
+func printCauses(w io.Writer, commits []admin.SlowCommitView) {
+	meanings := map[string]string{}
+	for _, c := range commits {
+		if c.Wait.Description != "" {
+			meanings[c.Wait.Cause] = c.Wait.Description
+		}
+	}
+	for _, cause := range slices.Sorted(maps.Keys(meanings)) {
+		fmt.Fprintf(w, "%s: %s\n", cause, meanings[cause])
+	}
 }

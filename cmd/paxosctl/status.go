@@ -113,9 +113,7 @@ func statusCommand(a *addressing) *cobra.Command {
 remaining lease, up to which slot it has chosen and applied the log, and what is wrong.
 A cluster with several databases lists them below.
 
-The exit code is 0 even if a region is down or none leads; paxosctl leader tells that.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+The exit code is 0 even if a region is down or none leads; paxosctl leader tells that.`,
 		Example: `  paxosctl status
   paxosctl status --watch
   paxosctl status --shard eu

@@ -43,9 +43,7 @@ and of the newest ` + strconv.Itoa(recent.SizeBeside) + ` of each shard beside m
 holds.
 
 The times of other regions are corrected by the measured difference between the clocks.
-How far they may be wrong, half a round trip at most, is in the column ±.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+How far they may be wrong, half a round trip at most, is in the column ±.`,
 		Example: `  paxosctl trace --slowest
   paxosctl trace 4711
   paxosctl trace --xid 812

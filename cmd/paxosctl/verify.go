@@ -38,9 +38,7 @@ of the first database, or of the one that --database names.
 
 Any region can be asked: it passes the request on to the leader.
 
-With -o json every table is one line of JSON.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+With -o json every table is one line of JSON.`,
 		Example: "  paxosctl verify\n  paxosctl verify public.orders --repair\n  paxosctl verify --database shop\n  paxosctl verify -o json | jq 'select(any(.regions[]; .equal | not))'",
 	}
 	a.addFlags(cmd)

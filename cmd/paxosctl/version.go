@@ -15,9 +15,7 @@ func versionCommand(a *addressing) *cobra.Command {
 		Use:   "version",
 		Short: "Print the versions of paxosctl and of the sidecars that answer",
 		Long: `Print the versions of paxosctl and of the sidecars that answer. The exit code is 0 even
-if none does.
-
-` + addressingHelp + "\n\n" + exitCodesHelp,
+if none does.`,
 		Example: `  paxosctl version
   paxosctl version --addr 10.1.0.5:7461 -o json`,
 		Args: usage(cobra.NoArgs),
