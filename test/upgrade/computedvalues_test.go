@@ -36,7 +36,7 @@ const computedSQL = `SELECT concat_ws(' ', (SELECT string_agg(token, ' ' ORDER B
 	(SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adrelid = 'visits'::regclass))`
 
 // The followers of a cluster of d961a1f4 have computed other values than its leader, and one corrupt index. The steps of
-// docs/upgrading.md find and mend that with the released programs, so that the next leader and a restore are right.
+// CHANGELOG.md find and mend that with the released programs, so that the next leader and a restore are right.
 func TestComputedValuesAreMendedBeforeTheUpgrade(t *testing.T) {
 	old := programsOf(t.Context(), t, releasedComputing)
 	cluster.Binaries(t)

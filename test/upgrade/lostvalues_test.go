@@ -18,7 +18,7 @@ import (
 	"quorate/test/cluster"
 )
 
-// The followers of a cluster of 80454dea lack values that its leader has acknowledged. The steps of docs/upgrading.md
+// The followers of a cluster of 80454dea lack values that its leader has acknowledged. The steps of CHANGELOG.md
 // find and mend that with the released programs, so that the next leader has the values. A restore does not pass such
 // a row unless it is told to, and the upgraded cluster compares itself without waiting for the next day.
 func TestLostValuesAreMendedBeforeTheUpgrade(t *testing.T) {

@@ -27,7 +27,7 @@ func (r *rolling) commandsOf(ctx context.Context, old string) commands {
 	}
 }
 
-// seedFollowers gives both followers a copy that stems from the leader, as docs/upgrading.md says. isRight fails for
+// seedFollowers gives both followers a copy that stems from the leader, as CHANGELOG.md says. isRight fails for
 // a database that is still wrong.
 func (r *rolling) seedFollowers(released commands, isRight func(ctx context.Context, dsn string) error) {
 	r.t.Helper()
