@@ -157,7 +157,7 @@ func TestReportsCannotBeForged(t *testing.T) {
 	p.carried(s, "CREATE TABLE t (id int PRIMARY KEY, v text, g text GENERATED ALWAYS AS (upper(v)) STORED)")
 	for _, call := range []string{
 		"SELECT quorate_fence.report_generated('t'::regclass, ROW(1, 'a', 'forged')::t, false)",
-		"SELECT quorate_fence.report_row('t'::regclass, '{\"forged\": 1}', ROW(1, 'forged'), true)",
+		"SELECT quorate_fence.report_row('t'::regclass, '{\"forged\": 1}', '(1,forged)')",
 	} {
 		call = "TRUNCATE t; INSERT INTO t VALUES (1, 'a'); " + call
 		p.refusal("42809", call)

@@ -101,6 +101,7 @@ func TestReportsFollowTheColumns(t *testing.T) {
 		{before: plain, change: "ALTER TABLE t RENAME id TO key"},
 		{before: plain, change: "ALTER TABLE t ALTER id TYPE bigint, ALTER g TYPE varchar(99)"},
 		{before: plain, change: "ALTER TABLE t DROP CONSTRAINT t_pkey, ADD at timestamptz DEFAULT now(), ADD r regclass DEFAULT 't', ADD f float8 DEFAULT 1 / 3.0"},
+		{before: plain, change: "ALTER TABLE t DROP CONSTRAINT t_pkey, ADD at timestamptz DEFAULT now(), ADD PRIMARY KEY (id, at)"},
 		{before: parted, change: "ALTER TABLE t RENAME g TO h"},
 		{before: parent + "; " + heir, change: "ALTER TABLE above ALTER id TYPE bigint"},
 		{before: "CREATE DOMAIN code AS int; " + strings.Replace(plain, "int", "code", 1), change: "DROP DOMAIN code CASCADE"},

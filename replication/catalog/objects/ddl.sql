@@ -271,7 +271,7 @@ END $$;
 --
 -- It may run for each row of a load. So it has no settings of its own, and goes past the wrapper of pg_logical_emit_message, whose
 -- padding it repeats. The key must stay in expressions without a query, and out of PERFORM: every role may turn on debug_print_plan,
--- and only the plan of a query has the values of variables. The condition on only_row spares a session with enable_seqscan off
+-- and only the plan of a query has the values of variables. The condition on ctid spares a session with enable_seqscan off
 -- a plan that seems so costly that it is compiled.
 CREATE OR REPLACE FUNCTION quorate.send(prefix text, content text) RETURNS void
 LANGUAGE plpgsql AS $$
@@ -287,13 +287,15 @@ BEGIN
         PERFORM quorate.tell_gateway(/* sqlnotice.TagSent */, signer);
         PERFORM quorate.send_tag();
     END IF;
-    SELECT i.ddl_key, i.xmax INTO key, replacer FROM quorate.identity i WHERE i.only_row;
-    IF replacer OPERATOR(pg_catalog.<>) '0'::pg_catalog.xid AND pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.<>) 'read committed' THEN
-        PERFORM quorate.refuse_replaced_key(signer::bigint, replacer::pg_catalog.text::bigint);
+    SELECT i.ddl_key, i.xmax INTO key, replacer FROM quorate.identity i WHERE i.ctid OPERATOR(pg_catalog.>=) '(0,0)'::pg_catalog.tid;
+    IF replacer OPERATOR(pg_catalog.<>) '0'::pg_catalog.xid THEN
+        PERFORM quorate.refuse_replaced_key(signer::bigint, replacer::pg_catalog.text::bigint)
+          WHERE pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.<>) 'read committed';
     END IF;
-    written := pg_catalog.quorate_pg_logical_emit_message(true, prefix, pg_catalog.concat('{"mac": "', pg_catalog.encode(pg_catalog.sha256(pg_catalog.byteacat(key,
-        pg_catalog.sha256(pg_catalog.byteacat(key, pg_catalog.convert_to(content, 'UTF8'))))), 'hex'), '", ') OPERATOR(pg_catalog.||) pg_catalog.substr(content, 2));
-    written := pg_catalog.quorate_pg_logical_emit_message(true, 'quorate.local.padding'::pg_catalog.text, ''::pg_catalog.text);
+    written := CASE WHEN pg_catalog.quorate_pg_logical_emit_message(true, prefix, '{"mac": "'::pg_catalog.text OPERATOR(pg_catalog.||) pg_catalog.encode(
+            pg_catalog.sha256(pg_catalog.byteacat(key, pg_catalog.sha256(pg_catalog.byteacat(key, pg_catalog.convert_to(content, 'UTF8'))))), 'hex')
+            OPERATOR(pg_catalog.||) '", '::pg_catalog.text OPERATOR(pg_catalog.||) pg_catalog.substr(content, 2)) IS NOT NULL
+        THEN pg_catalog.quorate_pg_logical_emit_message(true, 'quorate.local.padding'::pg_catalog.text, ''::pg_catalog.text) END;
 END $$;
 
 -- with_session_user names the role that has logged in where a command says SESSION_USER

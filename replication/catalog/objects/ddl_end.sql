@@ -396,7 +396,7 @@ BEGIN
         refills := quorate.scripted();
         effects := jsonb_strip_nulls(jsonb_build_object('fills', refills::bigint[]));
         -- The script has written its rows before its tables had their triggers.
-        refills := (SELECT array_agg(r) FROM unnest(refills) r WHERE quorate.unproved_columns(r) <> '{}' AND pg_relation_size(r) > 0);
+        refills := (SELECT array_agg(r) FROM unnest(refills) r WHERE quorate.reported_columns(r) <> '{}' AND pg_relation_size(r) > 0);
         PERFORM quorate.hold_rows(tag, refills);
     ELSIF tag = 'ALTER EXTENSION' AND quorate.updates_extension(text_of) THEN
         SELECT format('ALTER EXTENSION %I UPDATE TO %L', e.extname, e.extversion) INTO text_of

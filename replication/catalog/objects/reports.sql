@@ -2,27 +2,34 @@
 -- message with the key and the generated values of one row. It does that in its WHEN clause, which PostgreSQL evaluates as it
 -- writes the row. So no event is queued, and no other trigger can change the row in between.
 
--- text_form returns values as they travel, whatever the session's settings are.
-CREATE OR REPLACE FUNCTION quorate.text_form(fields record) RETURNS text
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+-- text_form returns values as they travel, whatever the session's settings are. Each setting costs time, so time_form
+-- has only those that dates and timestamps need.
+CREATE OR REPLACE FUNCTION quorate_fence.text_form(fields record) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 SET "DateStyle" = 'ISO, MDY' SET "IntervalStyle" = 'postgres' SET "TimeZone" = 'UTC'
 SET extra_float_digits = 3 SET bytea_output = 'hex' SET lc_monetary = 'C' AS $$
 BEGIN
     RETURN concat(fields);
 END $$;
 
+CREATE OR REPLACE FUNCTION quorate_fence.time_form(fields record) RETURNS text
+LANGUAGE plpgsql STABLE SET "DateStyle" = 'ISO, MDY' SET "TimeZone" = 'UTC' AS $$
+BEGIN
+    RETURN pg_catalog.concat(fields);
+END $$;
+
 -- report_row sends a report. The clause has its first line as a constant, and names the columns, so a row needs no look at the
--- catalogs. plain says that no setting changes the text of these columns. The function has no settings of its own, which would cost
--- more than all the rest.
+-- catalogs. The function has no settings of its own, which would cost as much as all the rest. STABLE spares it a snapshot.
 --
 -- Every writer must be allowed to execute it, but nobody may pass it a row that is not stored. So it is declared as a
 -- window function: the parser accepts no plain call of that, and a call with OVER passes nulls. The executor does not care.
--- It is not in schema quorate, where an earlier version would take that privilege away.
-CREATE OR REPLACE FUNCTION quorate_fence.report_row(relation oid, header text, fields record, plain boolean) RETURNS integer
-LANGUAGE plpgsql WINDOW SECURITY DEFINER AS $$
+-- With fewer than three arguments it could serve an operator. It is not in schema quorate, where an earlier version would take
+-- the writers' privilege away.
+CREATE OR REPLACE FUNCTION quorate_fence.report_row(relation oid, header text, fields text) RETURNS integer
+LANGUAGE plpgsql STABLE WINDOW SECURITY DEFINER AS $$
 BEGIN
-    RETURN CASE WHEN pg_catalog.pg_relation_is_publishable(relation) THEN pg_catalog.num_nulls(quorate.send('quorate.generated',
-        pg_catalog.textcat(header, CASE WHEN plain THEN pg_catalog.concat(fields) ELSE quorate.text_form(fields) END))) ELSE 0 END;
+    RETURN CASE WHEN pg_catalog.pg_relation_is_publishable(relation)
+        THEN pg_catalog.num_nulls(quorate.send('quorate.generated', pg_catalog.textcat(header, fields))) ELSE 0 END;
 END $$;
 
 -- report_generated takes the place of report_row while a region may return to an earlier version, which would not keep a clause
@@ -56,7 +63,7 @@ BEGIN
 END $$;
 
 -- Only CREATE TRIGGER can parse a clause, so the triggers of tables are made of these. A function that reports takes the place of
--- num_nulls, a report's first line that of 'h', and columns that of tableoid within ROW.
+-- num_nulls, a report's first line that of 'h', a form of text that of concat, and columns that of tableoid within ROW.
 CREATE UNLOGGED TABLE IF NOT EXISTS quorate.generated_template ();
 DO $$
 DECLARE
@@ -68,8 +75,7 @@ BEGIN
         ('quorate_generated_all', 'BEFORE UPDATE', 'false'),
         ('outside_replay', 'AFTER UPDATE', 'NOT quorate.is_replay()'),
         ('unchanged', 'AFTER UPDATE', 'pg_catalog.record_eq(ROW(OLD.tableoid), ROW(NEW.tableoid))'),
-        ('plain_report', 'AFTER UPDATE', $w$pg_catalog.num_nulls(NEW.tableoid, pg_catalog.textin('h'), ROW(NEW.tableoid), true) OPERATOR(pg_catalog.<) 0$w$),
-        ('other_report', 'AFTER UPDATE', $w$pg_catalog.num_nulls(NEW.tableoid, pg_catalog.textin('h'), ROW(NEW.tableoid), false) OPERATOR(pg_catalog.<) 0$w$)) w (name, events, clause)
+        ('report', 'AFTER UPDATE', $w$pg_catalog.num_nulls(NEW.tableoid, pg_catalog.textin('h'), pg_catalog.concat(ROW(NEW.tableoid))) OPERATOR(pg_catalog.<) 0$w$)) w (name, events, clause)
         WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = 'quorate.generated_template'::pg_catalog.regclass AND t.tgname = w.name) LOOP
         EXECUTE pg_catalog.format('CREATE TRIGGER %s %s ON quorate.generated_template FOR EACH ROW WHEN (%s) EXECUTE FUNCTION quorate_fence.brake()',
                                   missing.name, missing.events, missing.clause);
@@ -146,7 +152,10 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.report_clause(relation oid, key smallint[], generated smallint[], is_old boolean, no_inserts boolean, condition text) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    plain  CONSTANT regtype[] := '{bool,int2,int4,int8,numeric,text,varchar,bpchar,uuid,json,jsonb,tsvector}';
+    plain  CONSTANT regtype[] := '{bool,int2,int4,int8,numeric,text,varchar,bpchar,uuid,json,jsonb,tsvector}'; -- no setting changes their text
+    times  CONSTANT regtype[] := '{date,timestamp,timestamptz}';
+    fields CONSTANT smallint[] := key || generated;
+    form   oid;
     header bytea;
     clause text;
 BEGIN
@@ -155,10 +164,12 @@ BEGIN
                array_agg(a.attname ORDER BY a.attnum) FILTER (WHERE a.attnum = ANY (key)) AS key,
                array_agg(a.attname ORDER BY a.attnum) FILTER (WHERE a.attnum = ANY (generated)) AS generated
           FROM pg_attribute a WHERE a.attrelid = relation) h;
-    clause := quorate.template_clause(CASE WHEN quorate.columns_of_types(relation, key || generated, plain) @> (key || generated) THEN 'plain_report' ELSE 'other_report' END,
-                                      relation, key || generated);
+    form := CASE WHEN quorate.columns_of_types(relation, fields, plain) @> fields THEN 'concat("any")'::regprocedure
+                 WHEN quorate.columns_of_types(relation, fields, plain || times) @> fields THEN 'quorate_fence.time_form(record)'::regprocedure
+                 ELSE 'quorate_fence.text_form(record)'::regprocedure END;
+    clause := quorate.replace_node(quorate.template_clause('report', relation, fields), format(':funcid %s ', 'concat("any")'::regprocedure::oid), format(':funcid %s ', form));
     clause := quorate.replace_node(clause, format(':funcid %s ', 'num_nulls("any")'::regprocedure::oid),
-                                   format(':funcid %s ', 'quorate_fence.report_row(oid, text, record, boolean)'::regprocedure::oid));
+                                   format(':funcid %s ', 'quorate_fence.report_row(oid, text, text)'::regprocedure::oid));
     clause := quorate.replace_node(clause, ':constvalue 2 [ 104 0 ]', format(':constvalue %s [ %s 0 ]', length(header) + 1,
         (SELECT string_agg(get_byte(header, place)::text, ' ' ORDER BY place) FROM generate_series(0, length(header) - 1) place)));
     IF is_old THEN
@@ -246,7 +257,7 @@ CREATE OR REPLACE FUNCTION quorate.write_reports(relation oid) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     reporter CONSTANT oid := CASE WHEN (SELECT l.level FROM quorate.level l) < /* catalog.LevelAllGenerated */
-        THEN 'quorate_fence.report_generated(oid, record, boolean)'::regprocedure ELSE 'quorate_fence.report_row(oid, text, record, boolean)'::regprocedure END;
+        THEN 'quorate_fence.report_generated(oid, record, boolean)'::regprocedure ELSE 'quorate_fence.report_row(oid, text, text)'::regprocedure END;
 BEGIN
     WITH made AS (
         INSERT INTO pg_trigger (oid, tgrelid, tgparentid, tgname, tgfoid, tgtype, tgenabled, tgisinternal, tgconstrrelid,
@@ -307,7 +318,7 @@ DECLARE
     altered oid;
     members oid[];
 BEGIN
-    IF NOT EXISTS (SELECT FROM pg_depend d WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = 'quorate_fence.report_row(oid, text, record, boolean)'::regprocedure
+    IF NOT EXISTS (SELECT FROM pg_depend d WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = 'quorate_fence.report_row(oid, text, text)'::regprocedure
                       AND d.classid = 'pg_trigger'::regclass) AND NOT quorate.keeps_snapshot() THEN
         RETURN;
     END IF;
