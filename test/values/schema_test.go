@@ -93,7 +93,7 @@ func (g *generator) schemaChange() string {
 	case g.favours(staleValues):
 		return g.outdate(t)
 	case g.favours(unvalidated):
-		return g.unvalidated()
+		return g.besideViolation()
 	case g.favours(sideEffects):
 		return g.besideKey(t)
 	}

@@ -60,19 +60,24 @@ func (g *generator) unchanged(t *table) string {
 	return strings.Join(all[g.IntN(min(2, len(all))):], ", ")
 }
 
-// unvalidated adds a column, a row, and a constraint that this row violates. Most writes pass over the row, because of its id.
-// Or it adds some other column. Both go to the first table, so that they meet.
-func (g *generator) unvalidated() string {
-	t := new(g.tables[0])
-	if t.Columns = slices.Clone(t.Columns); g.chance(2) {
-		return g.fillf("ALTER TABLE $1 ADD $2", t.Name, g.column(t, g.chance(2), false))
+// besideViolation changes the table that violation has changed, mostly by a new column.
+func (g *generator) besideViolation() string {
+	if g.chance(4) {
+		return g.violation()
 	}
+	t := new(g.tables[0])
+	t.Columns = slices.Clone(t.Columns)
+	return g.fillf("ALTER TABLE $1 ADD $2", t.Name, g.column(t, g.chance(2), false))
+}
+
+// violation gives the first table a column, a row, and a constraint that this row violates. Most writes pass over the row, because of its id.
+func (g *generator) violation() string {
 	constraint := "{ALTER TABLE $1 ADD CHECK ($2 IS NOT NULL)|ALTER DOMAIN remark ADD CHECK (VALUE IS NOT NULL)}"
-	if g.oldest >= 18 && !g.chance(3) {
+	if g.oldest >= 18 && !g.chance(4) {
 		constraint = "ALTER TABLE $1 ADD NOT NULL $2"
 	}
 	return g.fillf("ALTER TABLE $1 ADD $2 {int|int|remark} DEFAULT 1; INSERT INTO $1 (id, v, $2) OVERRIDING SYSTEM VALUE VALUES ($3, 'old', NULL); "+constraint+" NOT VALID",
-		t.Name, g.name("small"), fmt.Sprint(1000*(g.names+50)+500))
+		g.tables[0].Name, g.name("small"), fmt.Sprint(1000*(g.names+50)+500))
 }
 
 // besideKey changes the type of a key, mostly of one that another table refers to, in one command or transaction with other changes.

@@ -83,6 +83,9 @@ func (y *try) play() error {
 		}
 	}
 	y.fillTables()
+	if y.theme == unvalidated {
+		y.changeSchema(client, y.violation())
+	}
 	for range steps {
 		if err := y.judge(y.schema, prompt); err != nil {
 			return err
