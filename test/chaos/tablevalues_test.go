@@ -1,0 +1,47 @@
+package chaos
+
+const (
+	staleValues     = "replication/replay TestStaleValues"
+	reportsFollow   = "replication/replay TestReportsFollowTheColumns"
+	defaultsWriting = "replication/replay TestDefaultsThatWrite"
+)
+
+// mutantsOfValues are what gives a follower the leader's stored values, and the short cuts beside that.
+var mutantsOfValues = []mutant{
+	{
+		name:    "a proved column is never reported",
+		breaks:  "a follower keeps a stale generated value that the leader has computed again",
+		objects: []edit{{"reports", "IF proved <> '{}' THEN", "IF false THEN"}},
+		tests:   []string{staleValues},
+	},
+	{
+		name:    "one changed input acquits all proved columns",
+		breaks:  "a follower computes a stale generated value again that the leader has kept",
+		objects: []edit{{"reports", "RETURN quorate.joined_clauses('or', conditions);", "RETURN quorate.joined_clauses('and', conditions);"}},
+		tests:   []string{staleValues},
+	},
+	{
+		name:   "updates that take an input there and back become one",
+		breaks: "a follower keeps a stale generated value that the leader has computed twice",
+		edits:  []edit{{"replication/replay/generated.go", "\treturn slices.ContainsFunc(p.untoldInputs,", "\treturn !ON && slices.ContainsFunc(p.untoldInputs,"}},
+		tests:  []string{staleValues},
+	},
+	{
+		name:    "every report has the session's formats",
+		breaks:  "the report of a row with a time or a float finds no row, which gets the follower's own value",
+		objects: []edit{{"reports", "WHEN quorate.columns_of_types(relation, fields, plain) @> fields THEN", "WHEN true THEN"}},
+		tests:   []string{reportsFollow},
+	},
+	{
+		name:    "a report keeps the former names of its columns",
+		breaks:  "after a renaming, a follower stores the generated values that it computes itself",
+		objects: []edit{{"ddl_end", "PERFORM quorate.refit_reports();", "NULL;"}},
+		tests:   []string{reportsFollow},
+	},
+	{
+		name:    "a default that writes is never refused",
+		breaks:  "a follower evaluates it too, and writes twice",
+		objects: []edit{{"rewrites", "PERFORM quorate.refuse_repeated_writes(statement, kept);", "NULL;"}},
+		tests:   []string{defaultsWriting},
+	},
+}
