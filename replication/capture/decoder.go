@@ -60,7 +60,8 @@ type transaction struct {
 	noted       bool         // replay wrote it, and it changed one of Quorate's tables
 	secondary   bool         // replay wrote it for a shard beside main, whose position it moved
 	disposition Disposition  // zero until a change is kept that says which log it belongs in
-	settings    bool         // the session's settings were kept, and perhaps nothing else
+	settings    bool         // the session's settings were kept, and make an entry even if nothing else follows
+	needsRows   bool         // they make none: see entry.OnlyWithRowsPrefix
 	mark        *messageMark // the last one; nil: messages of applications are dropped
 	relation    uint32       // of the last change
 	torn        bool
@@ -315,6 +316,9 @@ func (d *decoder) onLogicalMessage(ctx context.Context, m []byte) error {
 		}
 		return nil
 	}
+	if string(lm.Prefix) == entry.OnlyWithRowsPrefix {
+		d.tx.needsRows = true
+	}
 	if string(lm.Prefix) == entry.UnawaitedPrefix {
 		d.tx.unawaited = true
 	}
@@ -340,7 +344,7 @@ func (d *decoder) onLogicalMessage(ctx context.Context, m []byte) error {
 		return d.onMessageMark(lm.Content)
 	}
 	if string(lm.Prefix) == entry.SessionPrefix {
-		d.tx.settings = true // they go where the rows after them go
+		d.tx.settings = !d.tx.needsRows // they go where the rows after them go
 		return d.builder.Add(m)
 	}
 	if string(lm.Prefix) != entry.GeneratedPrefix {

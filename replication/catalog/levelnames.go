@@ -21,9 +21,10 @@ var levelNames = map[string]int{
 	"LevelAllGenerated":  LevelAllGenerated,
 	"LevelAdmission":     LevelAdmission,
 
-	"LevelLabels":        LevelLabels,
-	"LevelOrigins":       LevelOrigins,
-	"LevelPrivateTables": LevelPrivateTables,
+	"LevelLabels":           LevelLabels,
+	"LevelSettingsWithRows": LevelSettingsWithRows,
+	"LevelOrigins":          LevelOrigins,
+	"LevelPrivateTables":    LevelPrivateTables,
 }
 
 // FillLevels replaces each comment /* catalog.LevelNAME */ in SQL with the number of that log level. An unknown

@@ -159,6 +159,10 @@ const ContentsPrefix = CommandPrefix + "contents"
 // functions of its tables may depend on them; see quorate.tell_session.
 const SessionPrefix = CommandPrefix + "session"
 
+// OnlyWithRowsPrefix is the prefix of an empty message before that one, from log level 15 on. It says that the settings alone make
+// no entry. Below that level they do, and a commit that is decoded again must give what the log has.
+const OnlyWithRowsPrefix = "quorate.local.session"
+
 // LevelPrefix is the prefix of the message that raises the log level; see
 // catalog.RaiseLevel.
 const LevelPrefix = CommandPrefix + "level"

@@ -50,7 +50,8 @@ $$;
 -- tell_session puts the session's settings into its transaction, as far as they differ
 -- from those that it last announced. Replay begins each transaction with
 -- sqltext.TextFormSettings. The function has a search_path of its own; package replay says
--- why.
+-- why. Any role can call it in any region, and a statement may change no row. So the settings
+-- alone must make no entry, which a region that does not lead main would take for a divergent commit.
 CREATE OR REPLACE FUNCTION quorate.tell_session() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -59,10 +60,16 @@ DECLARE
         'extra_float_digits', current_setting('extra_float_digits'), 'bytea_output', current_setting('bytea_output'),
         'lc_time', current_setting('lc_time'), 'lc_numeric', current_setting('lc_numeric'),
         'default_text_search_config', current_setting('default_text_search_config'));
+    reached  integer;
 BEGIN
-    IF settings = current_setting('quorate.told', true) OR quorate.is_replay()
-       OR (SELECT l.level FROM quorate.level l) < /* catalog.LevelGlobals */ THEN
+    IF settings = current_setting('quorate.told', true) OR quorate.is_replay() THEN
         RETURN;
+    END IF;
+    reached := (SELECT l.level FROM quorate.level l);
+    IF reached < /* catalog.LevelGlobals */ THEN
+        RETURN;
+    ELSIF reached >= /* catalog.LevelSettingsWithRows */ THEN
+        PERFORM quorate_pg_logical_emit_message(true, 'quorate.local.session', ''); -- see entry.OnlyWithRowsPrefix
     END IF;
     PERFORM set_config('quorate.told', settings, true), quorate.send('quorate.ddl.session', settings);
 END $$;
