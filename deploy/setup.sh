@@ -7,6 +7,7 @@
 # `setup.sh pgbackrest` and `setup.sh pgbouncer` the peers of benchmarks, `setup.sh valgrind`
 # the tool with which `make cost` counts instructions, `setup.sh plpgsql_check` that of test/sqlcheck,
 # `setup.sh pgcopydb` and `setup.sh pglogical` the tools with which tests move a database in,
+# `setup.sh logins` the LDAP server, HAProxy and PgBouncer for test/logins,
 # and `setup.sh locales` the locales of the tests' worn servers.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -133,6 +134,26 @@ fi
 
 if [ "${1:-}" = drivers ] || [ "${1:-}" = pgbouncer ]; then
 	install_pgbouncer "$1"
+fi
+
+# install_server PROGRAM installs the package of that name, without its service.
+install_server() {
+	command -v "$1" >/dev/null && return
+	command -v apt-get >/dev/null || complain "the tests of logins need $1 on the PATH"
+	become_root "$1" logins
+	echo "setup: installing $1"
+	"${as_root[@]}" apt-get update -q
+	"${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "$1"
+	if [ -d /run/systemd/system ]; then
+		"${as_root[@]}" systemctl disable --now "$1"
+	fi
+}
+
+if [ "${1:-}" = logins ]; then
+	PATH=$PATH:/usr/sbin
+	for program in slapd haproxy pgbouncer; do
+		install_server "$program"
+	done
 fi
 
 if [ "${1:-}" = pgbackrest ] && ! command -v pgbackrest >/dev/null; then

@@ -95,6 +95,7 @@ GATE_SUITES = $(LONG_SUITES) $(GENERATED_SUITES) \
 long-programs:
 	@deploy/setup.sh plpgsql_check
 	@deploy/setup.sh iproute2
+	@deploy/setup.sh logins
 
 test-long: versions build long-programs ## the other tests that need no foreign program, and upgrades from the oldest and the newest release
 	+@$(call steps,step-long)
