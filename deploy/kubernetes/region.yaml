@@ -11,6 +11,7 @@ data:
   region.yaml: |
     cluster: main
     data_dir: /var/lib/quorate/data
+    enforce_pg_hba: true
     listen:
       admin: 0.0.0.0:7461
       peer: 0.0.0.0:7460
@@ -98,9 +99,9 @@ spec:
         app: quorate
         quorate/cluster: "main"
       annotations:
-        quorate/configuration: 7d6c643afc85b769436cf56ff0c1076fa6e7d9242557213591ccf78e9e0aaad4
+        quorate/configuration: 9987a3480a1f1870ef2aed44c8082a8f9e48fe7e7676f843c7e18f5793e33ad9
         quorate/postgres-version: "18"
-        quorate/revision: c85c83d392313f84
+        quorate/revision: 3f895fd144e743af
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false

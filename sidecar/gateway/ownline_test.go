@@ -122,6 +122,12 @@ func TestOwnLineDecides(t *testing.T) {
 
 	t.Run("passwords that the server checks", func(t *testing.T) { testCheckedPasswords(t, all) })
 	t.Run("certificates", func(t *testing.T) { testCertificates(t, all) })
+
+	t.Run("a reload that locks the sidecar out", func(t *testing.T) {
+		all.elect("r1")
+		all.admit(t, "host postgres postgres all reject", "host all all 127.9.0.0/24 scram-sha-256")
+		expectFrom(t, away, client, "")
+	})
 }
 
 func testCheckedPasswords(t *testing.T, all *regions) {

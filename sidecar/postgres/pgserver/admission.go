@@ -25,14 +25,20 @@ func (db *Server) ForLogin(ctx context.Context, f func(context.Context, *pgx.Con
 }
 
 // LoadedAt returns when the server's main process last read its files. Only a new session knows that: an older one
-// gives the time at which it has read them itself.
+// gives the later time at which it has read them itself. That has to do if the reload has locked the sidecar out, or
+// no client could log in any more.
 func (db *Server) LoadedAt(ctx context.Context) (at time.Time, err error) {
-	conn, err := db.connectTo(ctx, maintenanceDatabase, purpose.Logins)
-	if err != nil {
-		return at, err
+	ask := func(ctx context.Context, conn *pgx.Conn) error {
+		return conn.QueryRow(ctx, "SELECT pg_conf_load_time()").Scan(&at)
 	}
-	defer pgsession.Close(conn)
-	err = conn.QueryRow(ctx, "SELECT pg_conf_load_time()").Scan(&at)
+	conn, err := db.connectTo(ctx, maintenanceDatabase, purpose.Logins)
+	switch {
+	case locksOut(err):
+		err = db.ForLogin(ctx, ask)
+	case err == nil:
+		defer pgsession.Close(conn)
+		err = ask(ctx, conn)
+	}
 	return at, err
 }
 

@@ -1,0 +1,23 @@
+package chaos
+
+// mutantsOfLogins let the gateway admit a client whom the server refuses.
+var mutantsOfLogins = []mutant{
+	{
+		name:   "every client is in every network",
+		breaks: "a role that is limited to one network logs in from another",
+		edits:  []edit{{"sidecar/postgres/hba/match.go", "\t\tif (own[i]^network[i])&mask[i] != 0 {\n", "\t\tif !ON && (own[i]^network[i])&mask[i] != 0 {\n"}},
+		tests:  []string{"sidecar/gateway TestOwnLineDecides/both_ports"},
+	},
+	{
+		name:   "a file with an error counts",
+		breaks: "the gateway follows a pg_hba.conf that the server has not loaded",
+		edits:  []edit{{"sidecar/postgres/admission/keeper.go", "r.lines.why(loadedAt); fault != nil {", "r.lines.why(loadedAt); fault != nil && !ON {"}},
+		tests:  []string{"sidecar/gateway TestOwnLineDecides/what_the_server"},
+	},
+	{
+		name:   "a revoked certificate counts",
+		breaks: "the holder of a revoked client certificate logs in",
+		edits:  []edit{{"sidecar/postgres/admission/certificate.go", "\t\t\tif revoked.SerialNumber.Cmp(", "\t\t\tif !ON && revoked.SerialNumber.Cmp("}},
+		tests:  []string{"sidecar/gateway TestOwnLineDecides/certificates"},
+	},
+}
