@@ -363,9 +363,11 @@ BEGIN
          WHERE t.tgrelid = relation AND t.tgname ~ '^quorate_(?:fence|row|brake|generated(?:_old|_proved|_all)?|hashed_\d+)$' AND t.tgisinternal RETURNING t.oid)
     SELECT array_agg(c.oid) INTO loose FROM changed c;
     IF loose IS NOT NULL THEN
-        SET CONSTRAINTS quorate.fasten_at_commit DEFERRED;
-        INSERT INTO quorate.loosened VALUES (loose) RETURNING ctid INTO queued;
-        DELETE FROM quorate.loosened l WHERE l.ctid = queued;
+        IF NOT quorate.is_sidecar() THEN -- replay confines the owner's command, and PostgreSQL defers no trigger there
+            SET CONSTRAINTS quorate.fasten_at_commit DEFERRED;
+            INSERT INTO quorate.loosened VALUES (loose) RETURNING ctid INTO queued;
+            DELETE FROM quorate.loosened l WHERE l.ctid = queued;
+        END IF;
         PERFORM set_config('quorate.loose', concat(current_setting('quorate.loose', true), ' ', relation::oid), true);
     END IF;
 END $$;
