@@ -184,7 +184,7 @@ chaos-mutants: setup build ## safeguards switched off, which the fault suite mus
 
 # Generated code lies beside its .proto; this writes it anew. Needs protoc.
 proto: ## regenerate the code of the .proto files
-	@command -v protoc >/dev/null || { echo "protoc is missing (Debian, Ubuntu: apt-get install protobuf-compiler)" >&2; exit 1; }
+	@command -v protoc >/dev/null || { echo "protoc is missing (Debian, Ubuntu: apt-get install protobuf-compiler libprotobuf-dev)" >&2; exit 1; }
 	@set -e; tools=$$(mktemp -d); trap 'rm -rf "$$tools"' EXIT; \
 	go build -o "$$tools" google.golang.org/protobuf/cmd/protoc-gen-go google.golang.org/grpc/cmd/protoc-gen-go-grpc; \
 	for file in $$(git ls-files '*.proto'); do \
