@@ -36,41 +36,52 @@ func TestCostOfALogin(t *testing.T) {
 		}
 	})
 	l := login{role: alice, database: "app", from: office, tls: true, password: alice.password(inServer)}
-	logIn := func(port, times int) {
-		for range times {
-			a := l.try(t.Context(), ca, port)
-			must(t, a.refusal)
-			a.close()
-		}
-	}
 	for _, kind := range []struct {
-		name string
-		port int
-	}{{"at the leader's gateway", s.regions[0].gatewayPort(true)}, {"through another region", s.regions[1].gatewayPort(true)}, {"with a reused session", s.regions[1].gatewayPort(false)}} {
-		logIn(kind.port, 20)
-		begun, before := time.Now(), s.processorTime()
-		logIn(kind.port, *costLogins)
-		took, after := time.Since(begun), s.processorTime()
-		const rest = 3 * time.Second // shows what the cluster spends without clients
-		time.Sleep(rest)
-		idle := time.Duration(float64(s.processorTime()-after) * float64(took) / float64(rest))
-		t.Logf("%-24s %v", kind.name, ((after - before - idle) / time.Duration(*costLogins)).Round(10*time.Microsecond))
+		name        string
+		port, times int
+	}{
+		{"at the leader", s.regions[0].gatewayPort(true), *costLogins},
+		{"through another region", s.regions[1].gatewayPort(true), *costLogins},
+		{"reused", s.regions[1].gatewayPort(false), 5 * *costLogins}, // it is that much cheaper
+	} {
+		t.Run(kind.name, func(t *testing.T) {
+			logIn := func(times int) {
+				for range times {
+					a := l.try(t.Context(), ca, kind.port)
+					must(t, a.refusal)
+					a.close()
+				}
+			}
+			logIn(20)
+			sample := func() [2]time.Duration {
+				return [2]time.Duration{processorTime(t, "quorate"), processorTime(t, "postgres")}
+			}
+			begun, before := time.Now(), sample()
+			logIn(kind.times)
+			took, after := time.Since(begun), sample()
+			time.Sleep(took / 2) // shows what the cluster spends without clients
+			rested := sample()
+			each := func(i int) time.Duration {
+				return (after[i] - before[i] - 2*(rested[i]-after[i])) / time.Duration(kind.times)
+			}
+			t.Logf("sidecars %v, servers %v, together %v", each(0), each(1), each(0)+each(1))
+		})
 	}
 }
 
-// processorTime returns that of the sidecars and servers so far, with that of the backends that have ended.
-func (s *site) processorTime() (total time.Duration) {
+// processorTime returns that of all processes of a program so far, with that of their children that have ended.
+func processorTime(t *testing.T, program string) (total time.Duration) {
 	files, err := filepath.Glob("/proc/[0-9]*/stat") // of this namespace
-	must(s.t, err)
+	must(t, err)
 	for _, file := range files {
 		stat, _ := os.ReadFile(file) // the process may have ended
 		name, rest, _ := strings.Cut(string(stat), ") ")
-		if !strings.HasSuffix(name, "(quorate") && !strings.HasSuffix(name, "(postgres") {
+		if !strings.HasSuffix(name, "("+program) {
 			continue
 		}
 		for _, field := range strings.Fields(rest)[11:15] { // utime, stime, cutime, cstime
 			ticks, err := strconv.Atoi(field)
-			must(s.t, err)
+			must(t, err)
 			total += time.Duration(ticks) * 10 * time.Millisecond
 		}
 	}
