@@ -129,6 +129,7 @@ func TestNarrowerLinksWithTheLeaseThatHealthNames(t *testing.T) {
 			if err := <-uploaded; err != nil {
 				t.Fatal(err)
 			}
+			s.Command("cluster", "adopt")
 			for _, narrow := range []struct {
 				mbit  float64
 				lease string
