@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math/rand/v2"
+	"syscall"
 	"testing"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
 	"quorate/test/eventually"
@@ -170,28 +172,81 @@ func TestOutcomeTrustsOnlyTheSidecar(t *testing.T) {
 		t.Fatal(err)
 	}
 	for slot, want := range map[string]string{"quorate_backup": "unsettled", "quorate_0000000000000001": "committed"} {
-		postgrestest.Exec(t, own, "SELECT pg_create_physical_replication_slot('"+slot+"', true)")
-		standby, err := pgconn.Connect(ctx(t), s.DSN("postgres")+"?replication=true&application_name=quorate")
-		if err != nil {
-			t.Fatal(err)
-		}
-		flushed, err := pglogrepl.ParseLSN(query[string](t, own, "SELECT pg_current_wal_flush_lsn()::text"))
-		if err == nil {
-			err = pglogrepl.StartReplication(ctx(t), standby, slot, flushed, pglogrepl.StartReplicationOptions{Mode: pglogrepl.PhysicalReplication})
-		}
-		if err == nil {
-			err = pglogrepl.SendStandbyStatusUpdate(ctx(t), standby, pglogrepl.StandbyStatusUpdate{WALWritePosition: flushed + 1<<30})
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		eventually.True(t, time.Minute, "the standby is synchronous", func() bool {
-			return query[bool](t, own, "SELECT EXISTS (SELECT FROM pg_stat_replication r JOIN pg_replication_slots s ON s.active_pid = r.pid WHERE slot_name = $1 AND sync_state = 'sync')", slot)
-		})
+		standby := confirmAll(t, s, own, slot)
 		if got := query[string](t, own, "SELECT quorate.outcome_here($1::text::xid8)", committed); got != want {
 			t.Errorf("beside a standby with the replication slot %s, the outcome is %s, want %s", slot, got, want)
 		}
 		standby.Close(ctx(t))
+	}
+}
+
+// confirmAll starts a synchronous standby on a new replication slot, which confirms all that the server will write.
+func confirmAll(t *testing.T, s *postgres.Server, own *pgx.Conn, slot string) *pgconn.PgConn {
+	t.Helper()
+	postgrestest.Exec(t, own, "SELECT pg_create_physical_replication_slot('"+slot+"', true)")
+	standby, err := pgconn.Connect(ctx(t), s.DSN("postgres")+"?replication=true&application_name=quorate")
+	if err != nil {
+		t.Fatal(err)
+	}
+	flushed, err := pglogrepl.ParseLSN(query[string](t, own, "SELECT pg_current_wal_flush_lsn()::text"))
+	if err == nil {
+		err = pglogrepl.StartReplication(ctx(t), standby, slot, flushed, pglogrepl.StartReplicationOptions{Mode: pglogrepl.PhysicalReplication})
+	}
+	if err == nil {
+		err = pglogrepl.SendStandbyStatusUpdate(ctx(t), standby, pglogrepl.StandbyStatusUpdate{WALWritePosition: flushed + 1<<30})
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	eventually.True(t, time.Minute, "the standby is synchronous", func() bool {
+		return query[bool](t, own, "SELECT EXISTS (SELECT FROM pg_stat_replication r JOIN pg_replication_slots s ON s.active_pid = r.pid WHERE slot_name = $1 AND sync_state = 'sync')", slot)
+	})
+	return standby
+}
+
+// After a crash, anybody can take a lost id before the sidecar is back, and commit what needs no open fence.
+func TestOutcomeOfAnIDThatWasAssignedAgain(t *testing.T) {
+	t.Parallel()
+	s, own := installed(t)
+	lead := func() {
+		t.Helper()
+		if err := catalog.Publish(ctx(t), own, catalog.State{Shard: "main", Region: "r1", Regions: []catalog.RegionState{{Region: "r1"}}}); err != nil {
+			t.Fatal(err)
+		}
+		open(t, own, 1)
+	}
+	lead()
+	client := postgrestest.Connect(t, s, "postgres")
+	postgrestest.Exec(t, client, "CHECKPOINT", "BEGIN")
+	lost := query[string](t, client, "SELECT quorate.transaction_id()")
+	if err := s.Stop(ctx(t), syscall.SIGQUIT); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	client, own = postgrestest.Connect(t, s, "postgres"), sidecar(t, s)
+	postgrestest.Exec(t, client, "SET synchronous_commit = local")
+	for query[bool](t, client, "SELECT pg_current_xact_id() < xid FROM quorate.parse_transaction_id($1)", lost) {
+		continue
+	}
+	want := "unknown"
+	if query[bool](t, client, "SELECT pg_xact_status(xid) = 'aborted' FROM quorate.parse_transaction_id($1)", lost) {
+		want = "never" // a background process has happened to write the id to the disk
+	}
+
+	lead()
+	if err := catalog.EnsureSynchronous(ctx(t), own, "quorate"); err != nil {
+		t.Fatal(err)
+	}
+	defer confirmAll(t, s, own, "quorate_0000000000000001").Close(ctx(t))
+	if got := query[string](t, own, "SELECT quorate.outcome($1)", lost); got != want {
+		t.Errorf("the outcome of a lost transaction is %s, want %s", got, want)
+	}
+	later := query[string](t, client, "SELECT quorate.transaction_id()")
+	lead()
+	if got := query[string](t, own, "SELECT quorate.outcome($1)", later); got != "committed" {
+		t.Errorf("the outcome of a commit after the sidecar's return is %s", got)
 	}
 }
 

@@ -88,7 +88,7 @@ func PublishApplied(ctx context.Context, conn *pgx.Conn, shard string, slot uint
 	b := &pgx.Batch{}
 	b.Queue(`INSERT INTO quorate.published AS p (shard, at, state) VALUES ($1, clock_timestamp(), jsonb_build_object('applied', $2::bigint))
 		ON CONFLICT (shard) DO UPDATE SET state = p.state || excluded.state WHERE (p.state->>'applied')::bigint < $2`, shard, int64(slot))
-	b.Queue("SELECT quorate.note_reached($2) WHERE $1 = quorate.shard()", shard, int64(slot))
+	b.Queue("SELECT quorate.note_reached(CASE WHEN $1 = quorate.shard() THEN $2::bigint END)", shard, int64(slot))
 	if err := commitAllLocally(ctx, conn, b); err != nil {
 		return fmt.Errorf("publish what is applied of shard %s: %w", shard, err)
 	}

@@ -69,6 +69,12 @@ var mutantsOfKeptSessions = []mutant{
 		tests:  []string{"sidecar/postgres/pgserver TestLostIDsAreNotAssignedAgain"},
 	},
 	{
+		name:    "the server's record counts across a crash",
+		breaks:  "quorate.outcome calls a lost transaction committed, because a direct connection has taken its id before the sidecar was back",
+		objects: []edit{{"outcome", "t.xid::text::bigint >= pg_sequence_last_value('quorate.recovered_below')", "true"}},
+		tests:   []string{"replication/catalog TestOutcomeOfAnIDThatWasAssignedAgain"},
+	},
+	{
 		name:   "the holder of a transaction's lock stays",
 		breaks: "a session that only watches its connection believes that it still holds an advisory lock",
 		edits:  []edit{{"sidecar/gateway/tracker/stakes.go", "{ return t.stakes.named || t.stakes.always }", "{ return !ON && (t.stakes.named || t.stakes.always) }"}},

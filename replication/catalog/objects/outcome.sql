@@ -3,11 +3,22 @@
 -- reading quorate.published.
 CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.reached OWNED BY quorate.published.state;
 
--- note_reached sets it to a slot that is published, or a later published one. So the value of
--- another cluster, which the restore of a dump may have left, does not last.
+-- recovered_below is the first transaction id after the sidecar has found the server recovered from a crash.
+-- A crash makes the server forget the ids that its disk lacks, and empties this sequence. A lower id
+-- may therefore have been assigned twice.
+CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.recovered_below OWNED BY quorate.published.state;
+
+-- note_reached sets quorate.reached to a slot that is published, or a later published one. So the value of
+-- another cluster, which the restore of a dump may have left, does not last. It also sets
+-- quorate.recovered_below, because the sidecar calls it after it has skipped the lost ids, and before clients can write.
 CREATE OR REPLACE FUNCTION quorate.note_reached(slot bigint) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    next_id CONSTANT bigint := pg_snapshot_xmax(pg_current_snapshot())::text::bigint;
 BEGIN
+    IF coalesce(pg_sequence_last_value('quorate.recovered_below') > next_id, true) THEN
+        PERFORM setval('quorate.recovered_below', next_id);
+    END IF;
     IF slot <> coalesce(pg_sequence_last_value('quorate.reached'), 0) THEN
         PERFORM pg_advisory_xact_lock('quorate.published'::regclass::oid::integer, 0);
         PERFORM setval('quorate.reached', greatest(slot, quorate.applied_slot(quorate.shard())));
@@ -196,7 +207,8 @@ CREATE TABLE IF NOT EXISTS quorate.recovery (shard text, slot bigint, lost text[
 --   never      it did not commit, and will not
 --   unsettled  it is still running, or waits for other regions: ask again
 --   unknown    this region's quorate.log does not go back that far, or the name does not say
---              in which log to look for a successor, or the transaction began before a recovery
+--              in which log to look for a successor, or the transaction began before a recovery,
+--              or its id may have been assigned again after a crash
 --
 -- When another region begins to lead a log, what the former leader committed is in it before
 -- that, or never will be. A transaction that changed nothing replicated is not in the log:
@@ -214,6 +226,7 @@ DECLARE
     doubtful  boolean;
     complete  boolean;
     succeeded boolean;
+    here      text;
 BEGIN
     SELECT * INTO t FROM quorate.parse_transaction_id(id);
     IF EXISTS (SELECT FROM quorate.committed_in(id) c WHERE c.slot IS NOT NULL) THEN
@@ -235,7 +248,19 @@ BEGIN
     ELSIF succeeded THEN
         RETURN CASE WHEN anywhere THEN 'unknown' ELSE 'never' END;
     ELSIF EXISTS (SELECT FROM quorate.identity i WHERE i.region = t.region AND lpad(to_hex(i.incarnation), 16, '0') = t.incarnation) THEN
-        RETURN quorate.outcome_here(t.xid);
+        here := quorate.outcome_here(t.xid);
+        IF here <> 'committed' OR t.xid::text::bigint >= pg_sequence_last_value('quorate.recovered_below') THEN
+            RETURN here;
+        END IF;
+        -- Another transaction may have committed with this id after a crash. The fence was closed to it, so only the
+        -- log tells the two apart. quorate.log shows a confirmed commit within about a second.
+        FOR attempt IN 1..30 LOOP
+            PERFORM pg_sleep(0.1);
+            IF EXISTS (SELECT FROM quorate.committed_in(id) c WHERE c.slot IS NOT NULL) THEN
+                RETURN 'committed';
+            END IF;
+        END LOOP;
+        RETURN 'unknown';
     END IF;
     -- No successor is to come in the log of a folded shard, nor where the region leads nothing.
     RETURN CASE WHEN named <> quorate.log_of(named)

@@ -76,7 +76,7 @@ BEGIN
        AND current_setting('transaction_read_only') = 'off'
        AND EXISTS (SELECT FROM pg_sequence q WHERE q.seqrelid NOT IN ('quorate.opened'::regclass, 'quorate.reached'::regclass, 'quorate.early_permit'::regclass,
                        'quorate.move_to'::regclass, 'quorate.move_from'::regclass, 'quorate.move_by'::regclass, 'quorate.tags_from'::regclass,
-                       'quorate.opened_below'::regclass)) THEN
+                       'quorate.opened_below'::regclass, 'quorate.recovered_below'::regclass)) THEN
         PERFORM quorate.watch_draws(log);
     END IF;
     IF current_setting('quorate.announced', true) <> '' THEN
