@@ -73,6 +73,21 @@ func TestStaleValues(t *testing.T) {
 	}
 }
 
+// TestStaleValuesThatMove: PostgreSQL 15 does not compute a row again that an update moves to another partition.
+func TestStaleValuesThatMove(t *testing.T) {
+	p, s := installedAt(t, catalog.LevelAllGenerated)
+	for _, key := range []string{", PRIMARY KEY (id, place)", ""} {
+		columns := "(id int NOT NULL, place int NOT NULL, price numeric, g numeric(10,2) GENERATED ALWAYS AS (price * 3) STORED" + key + ")"
+		p.replayed(s, "DROP TABLE IF EXISTS t; CREATE TABLE t "+columns+" PARTITION BY LIST (place)", "CREATE TABLE created PARTITION OF t FOR VALUES IN (0)",
+			"CREATE TABLE attached "+columns, "INSERT INTO t VALUES (1, 0, 1.2345), (2, 0, 1.2345)", "INSERT INTO attached VALUES (3, 1, 1.2345)",
+			"ALTER TABLE t ALTER g TYPE numeric(12,4)", "ALTER TABLE attached ALTER g TYPE numeric(12,4)", "ALTER TABLE t ATTACH PARTITION attached FOR VALUES IN (1)")
+		p.replayed(s, "UPDATE t SET place = 1 - place WHERE id > 1")
+		p.same("t")
+		p.replayed(s, "UPDATE t SET price = price WHERE id = 1", "DELETE FROM t WHERE id = 2", "UPDATE t SET price = 2 WHERE id = 3")
+		p.same("t")
+	}
+}
+
 // TestProvedValuesAreNotReported: a row that every region computes costs no message.
 func TestProvedValuesAreNotReported(t *testing.T) {
 	p, s := installedAt(t, catalog.LevelAllGenerated)

@@ -15,6 +15,12 @@ var mutantsOfValues = []mutant{
 		tests:   []string{staleValues},
 	},
 	{
+		name:    "a row that moves counts as computed",
+		breaks:  "a follower computes a stale generated value again that PostgreSQL 15 has moved to another partition",
+		objects: []edit{{"reports", "unproved := generated;", "unproved := quorate.unproved_columns(relation);"}},
+		tests:   []string{"replication/replay TestStaleValuesThatMove"},
+	},
+	{
 		name:    "one changed input acquits all proved columns",
 		breaks:  "a follower computes a stale generated value again that the leader has kept",
 		objects: []edit{{"reports", "RETURN quorate.joined_clauses('or', conditions);", "RETURN quorate.joined_clauses('and', conditions);"}},

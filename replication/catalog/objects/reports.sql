@@ -192,7 +192,8 @@ END $$;
 -- apart, the generated ones included. So such a table lists all columns, and reports its old rows too.
 --
 -- A proved expression needs no report where every region computes it: in a new row, and in one whose inputs have changed. Such
--- columns have a trigger of their own, so that an update of one does not send a long value of another.
+-- columns have a trigger of their own, so that an update of one does not send a long value of another. The proof does not hold in a
+-- partition of PostgreSQL 15: a row that an update moves there may keep its values, and the log shows it as a new row.
 --
 -- quorate_generated_all never fires, but makes the server compute all columns. Without it, PostgreSQL 15 leaves them NULL in a
 -- row that MERGE inserts into a table with children, if that table has a trigger before each UPDATE statement, as the fence is.
@@ -226,7 +227,11 @@ BEGIN
     keyless := key IS NULL;
     key := ARRAY(SELECT DISTINCT a.attnum FROM pg_attribute a
                   WHERE a.attrelid = relation AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '' AND (keyless OR a.attnum = ANY (key)) ORDER BY 1);
-    unproved := quorate.unproved_columns(relation);
+    IF current_setting('server_version_num')::integer < 160000 AND EXISTS (SELECT FROM pg_class c WHERE c.oid = relation AND c.relispartition) THEN
+        unproved := generated;
+    ELSE
+        unproved := quorate.unproved_columns(relation);
+    END IF;
     proved := ARRAY(SELECT g FROM unnest(generated) g WHERE g <> ALL (unproved) ORDER BY 1);
     columns := array_to_string(ARRAY(SELECT unnest(key || CASE WHEN keyless THEN generated ELSE unproved END) ORDER BY 1), ' ');
     IF (SELECT l.level FROM quorate.level l) < /* catalog.LevelAllGenerated */ THEN
