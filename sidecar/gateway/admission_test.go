@@ -59,6 +59,7 @@ func TestSocketDoesNotUndoARejection(t *testing.T) {
 	all.elect("r2")
 	superuser := all.dsn("r1", "postgres:secret", "")
 	expectLogin(t, superuser, "")
+	expectLogin(t, all.dsn("r1", "j%F6rg:secret", ""), "the user name is not valid UTF-8 (SQLSTATE 28000)")
 
 	all.write(t, "pg_hba.conf", "local all postgres trust", "host all postgres all reject", "host all all 127.0.0.1/32 scram-sha-256")
 	all.reload(t)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"quorate/sidecar/consumers/replicationslots"
 	"quorate/sidecar/gateway/localserver"
@@ -170,6 +171,8 @@ func (g *Gateway) checkStartup(c *client) error {
 		return g.drainedRefusal(refusal.CodeCannotConnectNow, "region %s is drained")
 	case parameters["user"] == "":
 		return refusal.New(refusal.CodeNotAuthorized, "no PostgreSQL user name specified in startup packet")
+	case !utf8.ValidString(parameters["user"]): // the server could not even be asked for that role
+		return refusal.New(refusal.CodeNotAuthorized, "the user name is not valid UTF-8")
 	case g.cfg.Keeper != nil && c.conn == c.raw && !g.cfg.Region.TLS.AllowPlain && (c.forwarded || !credentials.Local(c.raw.RemoteAddr())):
 		r := refusal.New(refusal.CodeNotAuthorized, "the gateway requires TLS")
 		r.Hint = "Connect with sslmode=require, or better verify-full."

@@ -46,3 +46,10 @@ func TestLogIsLimitedForEachAddress(t *testing.T) {
 		l.Flush()
 	})
 }
+
+func TestARelayedErrorGivesItsCodeAndNotItsText(t *testing.T) {
+	got := (&Error{Raw: New("28P01", "a value").Encode()}).Error()
+	if !strings.Contains(got, "28P01") || strings.Contains(got, "a value") {
+		t.Errorf("got %q", got)
+	}
+}

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"quorate/sidecar/postgres/pgwire"
 )
 
 // SQLSTATEs with which the gateway ends sessions. Drivers take the first three for a
@@ -77,7 +79,7 @@ func (r *Error) Because(sentence string) *Error {
 // Error implements error. It contains nothing of the server's own message.
 func (r *Error) Error() string {
 	if r.Raw != nil {
-		return "refused by PostgreSQL"
+		return "refused by the server's region with SQLSTATE " + pgwire.ErrorCode(r.Raw[min(pgwire.HeaderBytes, len(r.Raw)):])
 	}
 	return r.Message
 }

@@ -2,6 +2,7 @@ package admission
 
 import (
 	"bytes"
+	"crypto/rsa"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/asn1"
@@ -11,6 +12,10 @@ import (
 	"slices"
 	"time"
 )
+
+// rsaBitsMin is the shortest RSA key that OpenSSL accepts in a chain at security level 2. That is the default of current
+// distributions, and the server does not tell its level.
+const rsaBitsMin = 2048
 
 // Authority is what a server verifies clients' certificates with.
 type Authority struct {
@@ -57,6 +62,11 @@ func (a *Authority) verify(presented [][]byte, inDir []byte, now time.Time) (hol
 	chains, err := leaf.Verify(o)
 	if err != nil {
 		return "", err
+	}
+	for _, c := range chains[0] {
+		if key, is := c.PublicKey.(*rsa.PublicKey); is && key.N.BitLen() < rsaBitsMin {
+			return "", fmt.Errorf("the RSA key of %q has fewer than %d bits", c.Subject, rsaBitsMin)
+		}
 	}
 	if len(a.Revocations) > 0 || a.RevocationDir != "" {
 		lists := slices.Concat(blocksOf(a.Certificates, "X509 CRL"), blocksOf(a.Revocations, "X509 CRL"), blocksOf(inDir, "X509 CRL"))

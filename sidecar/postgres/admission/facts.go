@@ -8,8 +8,11 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/sidecar/postgres/hba"
 )
 
 // resolveWithin bounds the two lookups that give a client's address its name.
@@ -49,6 +52,9 @@ func newFacts(ctx context.Context, session Session) *facts {
 
 // IsMember does not use pg_has_role, for which a superuser is a member of every role.
 func (f *facts) IsMember(role, group string) (bool, error) {
+	if !utf8.ValidString(role) { // a long name was cut within a character
+		return false, nil
+	}
 	groups, known := f.groups[role]
 	if !known {
 		err := f.session(f.ctx, func(ctx context.Context, conn *pgx.Conn) error {
@@ -93,6 +99,8 @@ func (f *facts) HostName(address netip.Addr) (string, error) {
 		found.name, found.err = resolve(f.ctx, address)
 		if dns, is := errors.AsType[*net.DNSError](found.err); is && dns.IsNotFound {
 			found.err = nil
+		} else if is && dns.IsTimeout || errors.Is(found.err, context.DeadlineExceeded) {
+			found.err = hba.ErrSlowResolver
 		}
 		f.names[address] = found
 	}

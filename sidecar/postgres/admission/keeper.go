@@ -37,6 +37,7 @@ type Keeper struct {
 
 	turn    chan struct{} // holds a token during a renewal
 	unsaved bool          // the file lacks the copy; used with the token
+	behind  time.Time     // the reload since which the files are known to differ from the copy; used with the token
 	now     atomic.Pointer[kept]
 }
 
@@ -121,6 +122,11 @@ func (k *Keeper) renew(ctx context.Context, loaded time.Time) (*Rules, error) {
 			return nil, fmt.Errorf("ask when pg_hba.conf was loaded: %w", err)
 		}
 		next.rules, next.fault = files.inForce(at, was.rules)
+		// An edit that still waits for its reload looks the same as a file that was loaded and then touched.
+		if !reflect.DeepEqual(&files.Rules, next.rules) && !k.behind.Equal(at) {
+			k.behind = at
+			k.log.Warn("the gateway keeps its earlier rules until the server is reloaded, because pg_hba.conf, pg_ident.conf, ssl_ca_file or ssl_crl_file has an error or is newer than the last reload")
+		}
 	}
 	k.now.Store(next)
 	if k.unsaved = k.unsaved || !reflect.DeepEqual(next.rules, was.rules); k.unsaved {

@@ -94,7 +94,14 @@ func (l *Line) String() string {
 	return strings.Join(slices.DeleteFunc(append(fields, l.Written...), func(f string) bool { return f == "" }), " ")
 }
 
+// hasEmptyHost reports whether the line's address is "", as a template writes it for a variable without a value.
+// PostgreSQL takes that for a host name that no client has.
+func (l *Line) hasEmptyHost() bool { return l.Type != "local" && l.Host == "" && !l.Network.IsValid() }
+
 func (l *Line) address() string {
+	if l.hasEmptyHost() {
+		return `""`
+	}
 	if network, is := l.prefix(); is {
 		return network.String()
 	}

@@ -22,7 +22,8 @@ type Facts interface {
 	IsMember(role, group string) (bool, error)
 	// Match applies a regular expression of PostgreSQL. first is what its first parentheses have matched, if anything.
 	Match(pattern, text string) (matches bool, first *string, err error)
-	// HostName returns the name of an address if that name leads back to it, and otherwise nothing.
+	// HostName returns the name of an address if that name leads back to it, and otherwise nothing. The error is
+	// ErrSlowResolver if it has stopped waiting.
 	HostName(netip.Addr) (string, error)
 	// Interfaces returns the addresses of the server's machine, each with the length of its network.
 	Interfaces() ([]netip.Prefix, error)
@@ -30,6 +31,9 @@ type Facts interface {
 
 // ErrQuoted says that the result depends on which of a line's keywords are in quotes.
 var ErrQuoted = errors.New("it has a keyword in quotes, which PostgreSQL's view of the file does not show")
+
+// ErrSlowResolver says that the name of an address was not known in time. PostgreSQL waits longer, and may learn it.
+var ErrSlowResolver = errors.New("DNS has not told the client's host name in time")
 
 // UndecidedError is about a line that may match or not.
 type UndecidedError struct {
@@ -46,6 +50,7 @@ func (e *UndecidedError) Unwrap() error { return e.Cause }
 // First returns the line that decides about a client, or nil if none matches. An error is an *UndecidedError.
 func (r *Rules) First(c Client, facts Facts) (*Line, error) {
 	c.Address = c.Address.Unmap().WithZone("")
+	var possible []*Line // these match if the client has their host name
 	for i := range r.Lines {
 		l := &r.Lines[i]
 		if !l.fitsType(c) || l.Network.IsValid() && !l.hasInNetwork(c.Address) {
@@ -55,14 +60,25 @@ func (r *Rules) First(c Client, facts Facts) (*Line, error) {
 			func() (bool, error) { return r.HasDatabase(l, c, facts) },
 			func() (bool, error) { return r.HasRole(l, c.Role, facts) },
 			func() (bool, error) { return l.hasHost(c.Address, facts) })
-		if err != nil {
+		switch {
+		case errors.Is(err, ErrSlowResolver) && l.Method != Reject:
+			possible = append(possible, l)
+		case err != nil:
 			return nil, &UndecidedError{l.Place, err}
-		}
-		if matches {
+		case matches:
+			if other := slices.IndexFunc(possible, l.demandsOtherThan); other >= 0 && l.Method != Reject {
+				return nil, &UndecidedError{possible[other].Place, ErrSlowResolver}
+			}
 			return l, nil
 		}
 	}
 	return nil, nil
+}
+
+// demandsOtherThan reports whether a client has to prove something else under one line than under the other.
+func (l *Line) demandsOtherThan(other *Line) bool {
+	sameMethod := l.Method == other.Method || l.Method.TakesSCRAM() && other.Method.TakesSCRAM()
+	return !sameMethod || l.ClientCert != other.ClientCert || l.Map != other.Map || l.Options != other.Options || l.ByDN != other.ByDN
 }
 
 // every reports whether all tests hold. One that does not hold settles that, even if another has failed.
@@ -127,11 +143,11 @@ func (l *Line) hasInNetwork(address netip.Addr) bool {
 	return true
 }
 
-// hasHost is true for a line that names no host.
+// hasHost is true for a line that is local or has a network.
 func (l *Line) hasHost(address netip.Addr, facts Facts) (bool, error) {
 	switch {
 	case l.Host == "":
-		return true, nil
+		return !l.hasEmptyHost(), nil
 	case slices.Contains(l.Quoted, l.Host):
 		return false, ErrQuoted
 	case l.Host == "all":
@@ -143,7 +159,7 @@ func (l *Line) hasHost(address netip.Addr, facts Facts) (bool, error) {
 		}), err
 	}
 	name, err := facts.HostName(address)
-	if err != nil && l.Method != Reject {
+	if err != nil && l.Method != Reject && !errors.Is(err, ErrSlowResolver) {
 		return false, nil // as in PostgreSQL; but the server's resolver may work, and so a rejection is not passed over
 	}
 	name, host := strings.ToLower(name), strings.ToLower(l.Host)

@@ -32,6 +32,8 @@ func (world) HostName(a netip.Addr) (string, error) {
 		return "App.example.com", nil
 	case "10.9.0.66":
 		return "", errors.New("the resolver does not answer")
+	case "10.9.0.67":
+		return "", ErrSlowResolver
 	}
 	return "", nil
 }
@@ -86,6 +88,11 @@ func TestFirst(t *testing.T) {
 		{"an address without a name", "host all all .example.com reject", "10.9.0.8 ann app", none},
 		{"a failed lookup passes a line that admits", "host all all .example.com md5; host all all all cert", "10.9.0.66 ann app", "2"},
 		{"and no rejection", "host all all .example.com reject; host all all all md5", "10.9.0.66 ann app", undecided},
+		{"a slow lookup passes a line with the same demands", "host all all .example.com md5; host all all all scram-sha-256", "10.9.0.67 ann app", "2"},
+		{"and none with others", "host all all .example.com cert; host all all all md5", "10.9.0.67 ann app", undecided},
+		{"nor a rejection", "host all all .example.com reject; host all all all md5", "10.9.0.67 ann app", undecided},
+		{"a slow lookup does not matter to another role", "host all bob .example.com cert; host all all all md5", "10.9.0.67 ann app", "2"},
+		{"an empty address", `host all all "" md5`, "10.9.0.7 ann app", none},
 		{"quotes that matter", `host "all" ann all reject; host all all all md5`, "10.9.0.7 ann app", undecided},
 		{"quotes for another role", `host "all" bob all reject; host all all all md5`, "10.9.0.7 ann app", "2"},
 		{"quotes beside a match", `host "replication",app ann all md5`, "10.9.0.7 ann app", "1"},
@@ -152,6 +159,7 @@ func TestAdmitsOthers(t *testing.T) {
 		"local all all peer; host all all 127.0.0.1/32 md5; host all all ::1/128 md5; host all all samehost md5": false,
 		"hostssl app shop 10.9.0.0/24 scram-sha-256":                                                             true,
 		"host replication all 10.9.0.0/24 md5":                                                                   false,
+		`host all all "" md5`:                                                                                    false,
 		"host all all all gss":                                                                                   false,
 		"host all all 10.0.0.0/8 reject; hostssl all all 10.9.0.0/24 md5":                                        false,
 		"hostnossl all all all reject; host all postgres all reject; host all all 0.0.0.0/0 cert":                true,

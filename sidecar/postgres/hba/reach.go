@@ -6,7 +6,9 @@ import (
 )
 
 // IsForGateway reports whether a line can match a client of a gateway.
-func (l *Line) IsForGateway() bool { return l.Type != "local" && l.Type != "hostgssenc" }
+func (l *Line) IsForGateway() bool {
+	return l.Type != "local" && l.Type != "hostgssenc" && !l.hasEmptyHost()
+}
 
 // IsForOthers reports whether a line can match a client of a gateway that is on another machine.
 func (l *Line) IsForOthers() bool {
