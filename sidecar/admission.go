@@ -14,13 +14,17 @@ import (
 const admissionEvery = 5 * time.Second
 
 // watchAdmission counts this region as at risk while it would refuse all applications on other machines if it led.
+// HEALTH also names a region that has never seen the rules in force, even if it leads.
 func (p *process) watchAdmission(ctx context.Context, parts *parts) error {
 	closed := func() (leader string, is bool) {
 		now, leader := p.cfg.Current(), parts.main.TermRegion()
 		return leader, now.EnforcePgHBA && now.Own().Kind != config.KindLearner && p.profiles.AdmitsNoOthers(leader)
 	}
 	parts.region.Health().AddSource(func(_ string, _ time.Time, r *health.Report) {
-		if leader, is := closed(); is {
+		if err := p.gateway.Local().UnknownRules(); err != nil && p.cfg.Current().EnforcePgHBA {
+			r.Add(health.ServerAtRisk, health.Of(fmt.Sprintf("this region refuses every client of the gateways, because %v", err),
+				"SELECT pg_reload_conf(); -- after you have corrected pg_hba.conf, if it has an error"))
+		} else if leader, is := closed(); is {
 			r.Add(health.ServerAtRisk, health.Of(
 				fmt.Sprintf("the pg_hba.conf in force here admits no other machine, and that of the leader %s does: applications would be refused if this region led", leader),
 				fmt.Sprintf("SELECT pg_reload_conf(); -- after you have copied the lines for your applications from pg_hba.conf of region %s", leader)))

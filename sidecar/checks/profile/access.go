@@ -112,6 +112,10 @@ func (c comparison) compareRules(file string, here, there []*profilepb.Rule) hea
 	if i == len(here) && i == len(there) {
 		return health.Problem{}
 	}
+	if slices.ContainsFunc(there, func(r *profilepb.Rule) bool { return r.GetText() == invalidLine }) { // nobody should copy that file
+		return health.Of(fmt.Sprintf("%s differs from that of the leader %s, which has %s", file, c.leader, invalidLine),
+			fmt.Sprintf("SELECT pg_reload_conf(); -- in region %s, after you have corrected its %s", c.leader, file))
+	}
 	show := func(rules []*profilepb.Rule) string {
 		if i == len(rules) {
 			return "missing"

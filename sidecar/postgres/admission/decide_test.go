@@ -62,6 +62,21 @@ func TestTheLogSaysOnceThatTheCopyIsBehindTheFiles(t *testing.T) {
 	}
 }
 
+func TestRulesAreUnknownOnlyUntilTheFirstCopy(t *testing.T) {
+	conn, write := editable(t)
+	k := NewKeeper(&reloaded{conn: conn, at: time.Now().Add(time.Hour)}, "", slog.New(slog.DiscardHandler))
+	if err := k.Unknown(); err != nil {
+		t.Errorf("before the files were read: %v", err)
+	}
+	for i, file := range []string{"host all", debian, "host all"} {
+		write(file)
+		_, err := k.Renew(t.Context())
+		if unknown := k.Unknown(); (unknown != nil) != (i == 0) || (err != nil) != (i == 0) {
+			t.Errorf("step %d: Renew gives %v, and Unknown %v", i, err, unknown)
+		}
+	}
+}
+
 func TestAResolverThatIsSilentCountsAsSlow(t *testing.T) {
 	usual := net.DefaultResolver
 	t.Cleanup(func() { net.DefaultResolver = usual })

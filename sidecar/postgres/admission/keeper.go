@@ -81,6 +81,16 @@ func (c *kept) result() (*Rules, error) {
 	return c.rules, nil
 }
 
+// Unknown returns an *UnknownError if the files were read, and the rules in force are still not known. It asks the server nothing.
+func (k *Keeper) Unknown() error {
+	now := k.now.Load()
+	if now.fault == nil {
+		return nil
+	}
+	_, err := now.result()
+	return err
+}
+
 // Current returns the rules in force. loaded is what pg_conf_load_time has just returned on the connection of
 // Server.ForLogin. While that stays the same, Current asks the server nothing.
 func (k *Keeper) Current(ctx context.Context, loaded time.Time) (*Rules, error) {
