@@ -22,7 +22,11 @@ const (
 
 // handOverWhileDrained gives the shard to another region whenever this one leads it and is drained. It
 // ends no transaction. If no other region takes the shard, this one goes on leading.
+//
+// A region that was drained before it led may have taken over from a stalled leader. It does not give the shard back to a
+// region that still rests, because the two would take turns for as long as the stall returns.
 func (tr *Transfers) handOverWhileDrained(ctx context.Context) error {
+	cause := succession.Drain
 	for wait := drainWaitMin; ; {
 		_, log, moved := tr.shard.set.route(tr.shard.name)
 		recorded := tr.shard.cfg.Changed()
@@ -32,10 +36,16 @@ func (tr *Transfers) handOverWhileDrained(ctx context.Context) error {
 		if tr.shard.cfg.Record().Drained(tr.shard.cfg.Region) && log == tr.shard {
 			elected = tr.shard.group.StatusChanged()
 		}
-		if elected == nil || tr.shard.group.Status().Role != paxosgroup.Leader {
+		leads := tr.shard.group.Status().Role == paxosgroup.Leader
+		if elected == nil {
+			cause = succession.Drain
+		} else if !leads {
+			cause = succession.StandIn
+		}
+		if elected == nil || !leads {
 			wait = drainWaitMin
 			tr.drainFailure.Store(nil)
-		} else if err := tr.handOverGently(ctx); err != nil && ctx.Err() == nil {
+		} else if err := tr.handOverGently(ctx, cause); err != nil && ctx.Err() == nil {
 			tr.shard.log.Warn("drained region cannot hand over, retrying", "retry_in", wait, "err", err)
 			tr.drainFailure.Store(&err)
 			elected, again, wait = nil, time.After(wait), min(2*wait, drainWaitMax)
@@ -52,10 +62,10 @@ func (tr *Transfers) handOverWhileDrained(ctx context.Context) error {
 }
 
 // handOverGently makes a planned transfer to the first successor that takes it.
-func (tr *Transfers) handOverGently(ctx context.Context) error {
+func (tr *Transfers) handOverGently(ctx context.Context, cause succession.Cause) error {
 	ctx, cancel := context.WithTimeout(ctx, drainAttempt)
 	defer cancel()
-	d := tr.decide(succession.Drain, tr.shard.group.Status().Membership)
+	d := tr.decide(cause, tr.shard.group.Status().Membership)
 	var errs []error
 	for _, region := range d.Successors {
 		if tr.shard.group.Status().Role != paxosgroup.Leader || !tr.shard.cfg.Record().Drained(tr.shard.cfg.Region) {

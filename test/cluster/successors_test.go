@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -16,7 +18,7 @@ import (
 )
 
 // TestNoCauseChoosesARegionThatDiffers changes r1 without the log. It is the preferred region, and the first of equals. Yet
-// leadership goes back and forth between the others when the leader's server crashes, it is drained, or its server hangs.
+// leadership goes back and forth between the others when the leader's server crashes, it is drained, or it stalls.
 func TestNoCauseChoosesARegionThatDiffers(t *testing.T) {
 	// If a successor is late, there is an election. The others are ahead in it by two thirds of the lease.
 	c := Start(t, Options{Regions: 3, Settings: map[string]string{"verify.every": "2s", "consensus.lease_duration": "6s"}})
@@ -45,10 +47,18 @@ func TestNoCauseChoosesARegionThatDiffers(t *testing.T) {
 
 	// Even a drained region comes first.
 	c.awaitHealth("r3", "following", "the region is drained", true)
-	c.Do("pause r2's server", func(ctx context.Context) error { return c.Pause(ctx, "r2", sandbox.Postgres) })
+	// Only the postmaster is suspended: a server whose sessions hang too counts as lost, and not as stalled.
+	postmaster := c.Region("r2").PostgresPID
+	resume := sync.OnceValue(func() error { return syscall.Kill(postmaster, syscall.SIGCONT) })
+	defer resume()
+	c.Do("suspend r2's postmaster", func(context.Context) error { return syscall.Kill(postmaster, syscall.SIGSTOP) })
 	follows("a stall", "r3")
 	c.awaitOutput("r1 differs from the leader", "member", "drain", "r3", "--timeout", "5s")
-	c.Do("resume r2's server", func(ctx context.Context) error { return c.Resume(ctx, "r2", sandbox.Postgres) })
+	c.Do("resume r2's postmaster", func(context.Context) error { return resume() })
+
+	// It does not give the leadership back to the region whose stall may return, unless an operator asks for that.
+	c.awaitOutput("r2 gave way for a stall", "member", "drain", "r3", "--timeout", "2s")
+	c.HandOver("r2")
 }
 
 // TestNewLeaderPublishesWhatItsLogLacks replaces a region while NATS is down, and has it lead when NATS is there.

@@ -20,6 +20,7 @@ const (
 	FullDisk                   // its server's disk is full, or that of its log nearly so
 	Stall                      // a proof is overdue; package liveness decides when it gives way
 	Drain                      // an operator has taken it out of service
+	StandIn                    // it was drained already when it took over from another leader
 	HandBack                   // the preferred region has caught up
 	Backlog                    // it was elected, and still applies the log
 	SlowPromotion              // it was elected, and a step of its promotion does not end
@@ -44,6 +45,7 @@ var policies = [causes]policy{
 	FullDisk:      {barred: Silent, planned: true},
 	Stall:         {barred: Silent | Unable | Slow},
 	Drain:         {barred: Silent | Drained, worse: Differs, planned: true},
+	StandIn:       {barred: Silent | Drained | Resting, worse: Differs, planned: true},
 	HandBack:      {barred: Silent | Differs | Drained | Newer | Resting, worse: AtRisk, planned: true},
 	Backlog:       {barred: Silent | Unable | Behind, worse: Differs | Newer | AtRisk},
 	SlowPromotion: {barred: Silent | Unable | Behind | Slow, worse: Differs | Newer | AtRisk},

@@ -36,6 +36,7 @@ func TestEveryCauseAgainstEveryHandicap(t *testing.T) {
 		FullDisk:      "last    last last   last   last  last    first  last    stay",
 		Stall:         "last    stay last   last   last  last    stay   only    stay",
 		Drain:         "last    last last   last   last  stay    first  stay    stay",
+		StandIn:       "stay    last last   last   last  stay    first  stay    stay",
 		HandBack:      "stay    last last   stay   stay  stay    first  stay    stay",
 		Backlog:       "last    last stay   stay   stay  last    stay   stay    stay",
 		SlowPromotion: "last    stay stay   stay   stay  last    stay   stay    stay",
@@ -120,7 +121,7 @@ func TestGeneratedClusters(t *testing.T) {
 		}
 		d := Decide(cause, own, others)
 		first := slices.IndexFunc(d.Successors, differs)
-		couldGoOn := slices.Contains([]Cause{Drain, HandBack, Backlog, SlowPromotion}, cause)
+		couldGoOn := slices.Contains([]Cause{Drain, StandIn, HandBack, Backlog, SlowPromotion}, cause)
 		var broken string
 		switch {
 		case len(d.Successors)+len(d.PassedOver) != len(others):
