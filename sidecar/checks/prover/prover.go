@@ -191,8 +191,7 @@ func (p *Prover) decide(ctx context.Context, leads bool) (why paxosgroup.Reason,
 	others, own := p.cfg.Shards.Main().Transfers().AskVoters(ctx), p.cfg.Shards.OwnHandicaps()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	others = slices.DeleteFunc(others, func(r succession.Region) bool { return p.slower(r.Name) })
-	successors := succession.Decide(succession.Stall, own, others).Successors
+	successors := p.successors(own, others)
 	states := make([]liveness.State, len(successors))
 	for i, r := range successors {
 		if states[i] = liveness.Steady; r.Handicaps&succession.Resting != 0 {
@@ -204,6 +203,15 @@ func (p *Prover) decide(ctx context.Context, leads bool) (why paxosgroup.Reason,
 		return "", 0
 	}
 	return paxosgroup.Reason(p.symptom(p.overdue()[0])), successors[chosen].ID
+}
+
+// successors returns the regions to which this one may give way for a stall. A region whose links are no better counts as slow,
+// so that it still rules out one that differs. The caller holds mu.
+func (p *Prover) successors(own succession.Handicaps, others []succession.Region) []succession.Region {
+	for i, r := range others {
+		others[i].Handicaps |= succession.Slow.If(p.slower(r.Name))
+	}
+	return succession.Decide(succession.Stall, own, others).Successors
 }
 
 // giveWay keeps the region from leading any shard, or with an empty reason lets it be elected again.
