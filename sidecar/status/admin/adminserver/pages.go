@@ -75,7 +75,11 @@ func newPages(cfg Config) http.Handler {
 		if o.State == admin.StateGateway { // its clients need nothing of it but the way to the leader
 			works = o.Leader != ""
 		}
-		answer(w, works && !o.Drained, fmt.Sprintf("%s, applied %d of %d chosen: %s", o.State, o.Applied, o.Chosen, o.Health))
+		text := fmt.Sprintf("%s, applied %d of %d chosen: %s", o.State, o.Applied, o.Chosen, o.Health)
+		if !works && o.Lag > admin.CaughtUpWithin { // HEALTH names only a longer lag
+			text += fmt.Sprintf("; not ready, because LAG is more than %v", admin.CaughtUpWithin)
+		}
+		answer(w, works && !o.Drained, text)
 	})
 	mux.HandleFunc("GET /gateway", func(w http.ResponseWriter, r *http.Request) {
 		if o, _, ok := own(w, r); ok {

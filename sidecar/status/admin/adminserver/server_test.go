@@ -54,7 +54,7 @@ func get(t *testing.T, r *admintest.Region, path string) (int, string) {
 func TestPages(t *testing.T) {
 	c := admintest.Start(t, "r1", "r2")
 	c.Append(admin.LogEntry{Kind: "opening"}, admin.LogEntry{Kind: "transaction"})
-	c.Change("r2", func(s *admin.RegionStatus) { s.CaughtUp, s.Applied = false, 1 })
+	c.Change("r2", func(s *admin.RegionStatus) { s.CaughtUp, s.Applied, s.Lag = false, 1, 6*time.Second })
 	c.SetShard("eu", "r2")
 	for _, tc := range []struct {
 		region, path string
@@ -69,7 +69,7 @@ func TestPages(t *testing.T) {
 		{"r2", "/leader?shard=asia", 404, "no such shard\n"},
 		{"r1", "/leader?shard=", 404, "no such shard\n"},
 		{"r1", "/readyz", 200, "leading, applied 2 of 2 chosen: ok\n"},
-		{"r2", "/readyz", 503, "following, applied 1 of 2 chosen: ok\n"},
+		{"r2", "/readyz", 503, "following, applied 1 of 2 chosen: ok; not ready, because LAG is more than 5s\n"},
 		{"r2", "/healthz", 200, "ok\n"},
 		{"r1", "/fresh", 200, "2\n"},
 		{"r2", "/fresh?within=10ms", 503, "context deadline exceeded\n"},
