@@ -121,6 +121,19 @@ BEGIN
 END$manage$ WHERE proname = 'lo_manage' AND probin IN ('$libdir/lo', 'lo');
 END $$;
 
+-- bypass_wrappers makes the functions of position.sql call the built-in ones by the names that these have now.
+CREATE OR REPLACE FUNCTION quorate.bypass_wrappers() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    prefix CONSTANT text := CASE WHEN to_regproc('quorate_pg_replication_origin_xact_setup') IS NULL THEN 'pg_catalog.pg_' ELSE 'pg_catalog.quorate_pg_' END;
+    stale  CONSTANT oid[] := ARRAY(SELECT p.oid FROM pg_proc p
+                                    WHERE p.oid IN (to_regproc('quorate.set_progress'), to_regproc('quorate.own_progress')) AND strpos(p.prosrc, prefix) = 0);
+BEGIN
+    IF stale <> '{}' THEN
+        UPDATE pg_proc SET prosrc = regexp_replace(prosrc, 'pg_catalog[.](?:quorate_)?pg_', prefix) WHERE oid = ANY (stale);
+    END IF;
+END $$;
+
 -- wrap_builtins puts the wrappers in place, unless they are there. Those of origins wait for their log level, because an
 -- earlier version would not remove them. They run as their owner: the privilege to call the wrapper is all that a client needs.
 CREATE OR REPLACE FUNCTION quorate.wrap_builtins() RETURNS void
@@ -155,7 +168,7 @@ BEGIN
         -- No plan depends on a built-in function. This makes all sessions forget theirs.
         UPDATE pg_namespace SET nspname = nspname WHERE nspname = 'pg_catalog';
     END IF;
-    PERFORM quorate.align_wrapped();
+    PERFORM quorate.align_wrapped(), quorate.bypass_wrappers();
 END $make$;
 
 -- unwrap_builtins removes the wrappers, also those of earlier versions, which refused.
@@ -179,6 +192,7 @@ BEGIN
     FOREACH command IN ARRAY callers || ARRAY(SELECT format('DROP FUNCTION %s', w::regprocedure) FROM unnest(wrappers) w) LOOP
         EXECUTE command;
     END LOOP;
+    PERFORM quorate.bypass_wrappers();
     UPDATE pg_proc SET prolang = (SELECT oid FROM pg_language WHERE lanname = 'c'), probin = '$libdir/lo', prosrc = 'lo_manage'
      WHERE proname = 'lo_manage' AND starts_with(prosrc, '-- by Quorate');
     UPDATE pg_proc SET prolang = (SELECT oid FROM pg_language WHERE lanname = 'c'), probin = '$libdir/pglogical', prosrc = 'pglogical_create_subscription'

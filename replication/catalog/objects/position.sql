@@ -57,6 +57,8 @@ BEGIN
     RETURN progress;
 END $$;
 
--- Replay calls these for each batch. They are PostgreSQL's own functions, without the cost of the wrappers in builtins.sql.
-CREATE OR REPLACE FUNCTION quorate.set_progress(pg_lsn, timestamptz) RETURNS void LANGUAGE internal STRICT AS 'pg_replication_origin_xact_setup';
-CREATE OR REPLACE FUNCTION quorate.own_progress(boolean) RETURNS pg_lsn LANGUAGE internal STRICT AS 'pg_replication_origin_session_progress';
+-- Replay calls these for each batch, and gets them inline. They call PostgreSQL's own functions, without the cost of the wrappers in
+-- builtins.sql: bypass_wrappers keeps the names in these bodies up to date. The bodies are strings, because pg_upgrade could not
+-- restore a parsed one that names a renamed function.
+CREATE OR REPLACE FUNCTION quorate.set_progress(pg_lsn, timestamptz) RETURNS void LANGUAGE sql AS 'SELECT pg_catalog.pg_replication_origin_xact_setup($1, $2)';
+CREATE OR REPLACE FUNCTION quorate.own_progress(boolean) RETURNS pg_lsn LANGUAGE sql AS 'SELECT pg_catalog.pg_replication_origin_session_progress($1)';
