@@ -55,7 +55,14 @@ func TestDrawsAcrossShards(t *testing.T) {
 	}
 	r := rand.New(rand.NewPCG(1, 0))
 	pick := func(from ...string) string { return from[r.IntN(len(from))] }
-	for range 300 {
+	for n := range 500 {
+		// Beside a sequence with a cache the statistics acquit nobody, so that has none at first.
+		if cache, changes := map[int]int{0: 1, 300: 50}[n]; changes {
+			postgrestest.Exec(t, own, fmt.Sprintf("BEGIN READ WRITE; SET LOCAL quorate.bookkeeping = on; ALTER SEQUENCE us.cached CACHE %d; COMMIT", cache))
+		}
+		if r.IntN(3) > 0 { // otherwise the draws of earlier transactions are still suspects
+			postgrestest.Exec(t, client, "SELECT pg_stat_force_next_flush()")
+		}
 		schema := pick("public", "eu")
 		sequence := pick(schema+".s", "public.s", "eu.s", "us.s", "us.cached")
 		steps := []string{"BEGIN ISOLATION LEVEL " + pick("READ COMMITTED", "SERIALIZABLE"), pick(others...), pick(others...), pick(ways...), pick(others...), "COMMIT"}

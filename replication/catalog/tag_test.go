@@ -69,6 +69,9 @@ func withTags(t *testing.T, level int, shards bool) (*postgres.Server, *pgx.Conn
 	if shards {
 		place(t, own, apart(eu))
 		openGate(t, own, apart(eu), 1, 0)
+		if err := catalog.PublishApplied(ctx(t), own, eu.Name, 1); err != nil { // as a sidecar does; the short cut needs it
+			t.Fatal(err)
+		}
 	}
 	postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('tags', 'pgoutput')")
 	return s, own
@@ -278,11 +281,15 @@ func TestNoSecondLife(t *testing.T) {
 			}
 			ended := map[string]chan error{}
 			for name, request := range requests {
-				conn, done := tagged(t, s, entry.NewTag()).PgConn(), make(chan error, 1)
-				ended[name] = done
-				go func() { done <- request(conn) }()
+				// A session that has written before has plans with the former term's answer of quorate.may_tag.
+				for _, before := range []string{"SELECT", "BEGIN; " + insert + "; ROLLBACK"} {
+					conn, done := tagged(t, s, entry.NewTag()), make(chan error, 1)
+					postgrestest.Exec(t, conn, before)
+					ended[name+" after "+before] = done
+					go func() { done <- request(conn.PgConn()) }()
+				}
 			}
-			for waiting := ctx(t); query[int](t, own, "SELECT count(*)::int FROM pg_locks WHERE locktype = 'advisory' AND NOT granted") < len(requests); time.Sleep(10 * time.Millisecond) {
+			for waiting := ctx(t); query[int](t, own, "SELECT count(*)::int FROM pg_locks WHERE locktype = 'advisory' AND NOT granted") < len(ended); time.Sleep(10 * time.Millisecond) {
 				if waiting.Err() != nil {
 					t.Fatal("the requests do not wait")
 				}
@@ -303,7 +310,7 @@ func TestNoSecondLife(t *testing.T) {
 
 			postgrestest.Exec(t, holder, "SELECT pg_advisory_unlock(1)")
 			for name, done := range ended {
-				if err := <-done; name != "reader" {
+				if err := <-done; !strings.HasPrefix(name, "reader") {
 					wantState(t, name, err, "25006")
 				} else if err != nil {
 					t.Errorf("the reader: %v", err)

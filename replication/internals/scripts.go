@@ -27,6 +27,8 @@ var scriptProbes = []probe{
 	script("node_trees", Replication),
 	script("own_rows", Replication),
 	script("sequence_state", Replication),
+	script("fetched_pages", Replication),
+	script("folded_answers", Replication),
 	script("passed_flag", Replication),
 	script("session_functions", Replication),
 	script("stored_roles", Roles),

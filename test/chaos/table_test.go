@@ -19,7 +19,7 @@ type mutant struct {
 }
 
 // mutants are numbered by their place, from 1.
-var mutants = slices.Concat(mutantsOfOneLog, mutantsOfShards, mutantsOfContinuity, mutantsOfEarlyCommits, mutantsOfLargeBatches, mutantsOfPieces, mutantsOfTheArchive, mutantsOfRestores, mutantsOfTheFeed, mutantsOfSlots, mutantsOfMembers, mutantsOfSuccession, mutantsOfDifferences, mutantsOfBuildsAhead, mutantsOfKeptSessions, mutantsOfProfiles, mutantsOfLogins, mutantsOfPlans, mutantsOfDisks, mutantsOfDatabases, mutantsOfTemporaryObjects, mutantsOfMisfits, mutantsOfValues, mutantsOfMerges, mutantsOfPrefetch)
+var mutants = slices.Concat(mutantsOfOneLog, mutantsOfShards, mutantsOfContinuity, mutantsOfEarlyCommits, mutantsOfLargeBatches, mutantsOfPieces, mutantsOfTheArchive, mutantsOfRestores, mutantsOfTheFeed, mutantsOfSlots, mutantsOfMembers, mutantsOfSuccession, mutantsOfDifferences, mutantsOfBuildsAhead, mutantsOfKeptSessions, mutantsOfProfiles, mutantsOfLogins, mutantsOfPlans, mutantsOfDisks, mutantsOfDatabases, mutantsOfTemporaryObjects, mutantsOfMisfits, mutantsOfValues, mutantsOfMerges, mutantsOfPrefetch, mutantsOfShortCuts)
 
 var mutantsOfOneLog = []mutant{
 	{

@@ -80,8 +80,31 @@ BEGIN
     RETURN '';
 END $$;
 
--- told_id returns the SQL of the message: the transaction's id. It reads no table unless there
--- are several shards: region and incarnation are literals. A session with a tag also adds that to the
+-- slot_of_main returns the SQL of the third part of an id in main's log, as arguments of concat: see quorate.name_transaction.
+CREATE OR REPLACE FUNCTION quorate.slot_of_main() RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT format(CASE WHEN EXISTS (SELECT FROM quorate.shard) THEN $padded$pg_catalog.lpad(%s::pg_catalog.text, 14, '0')$padded$ ELSE '%s' END,
+        $slot$coalesce(pg_catalog.pg_sequence_last_value('quorate.reached'::pg_catalog.regclass), 0)$slot$)
+$$;
+
+-- literal_id returns the SQL that names the running transaction, and notes that it is announced. It reads no table: region and
+-- incarnation are literals. If tags is true it also adds the session's tag to the transaction, without the checks of quorate.send_tag.
+-- The function that emits the tag is strict, so it does nothing in a session that has none.
+CREATE OR REPLACE FUNCTION quorate.literal_id(slot text, tags boolean) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT format($name$pg_catalog.concat(%L, %s, %s,
+            pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::pg_catalog.text, true))$name$,
+        (SELECT concat(i.region, ':', lpad(to_hex(i.incarnation), 16, '0'), ':') FROM quorate.identity i), slot,
+        CASE WHEN tags THEN $tag$CASE WHEN pg_catalog.quorate_pg_logical_emit_message(true, 'quorate.local.tag'::pg_catalog.text,
+            pg_catalog.current_setting('quorate.tag', true)) IS NULL THEN ':' ELSE ':' END$tag$ ELSE $colon$':'$colon$ END)
+$$;
+
+-- is_usual returns the SQL of a condition: the session needs nothing of told_id but the tag and the id, and no other encoding.
+CREATE OR REPLACE FUNCTION quorate.is_usual() RETURNS text
+LANGUAGE sql IMMUTABLE RETURN $usual$pg_catalog.current_setting('quorate.commit', true) IS NULL
+           AND pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.<>) 'error' AND pg_catalog.pg_client_encoding() OPERATOR(pg_catalog.=) 'UTF8'$usual$;
+
+-- told_id returns the SQL of the message for any session: the transaction's id. A session with a tag also adds that to the
 -- transaction. ROLLBACK TO undoes this together with quorate.announced, so the next write repeats both.
 -- tagger names the function that adds the tag.
 DROP FUNCTION IF EXISTS quorate.told_id();
@@ -91,15 +114,13 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     || $early$CASE WHEN pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) '' THEN quorate.commit_early() ELSE '' END OPERATOR(pg_catalog.||) $early$
     || format($tag$CASE WHEN pg_catalog.current_setting('quorate.tag', true) OPERATOR(pg_catalog.<>) ''
         THEN quorate.%I() ELSE '' END OPERATOR(pg_catalog.||) $tag$, tagger)
-    || CASE WHEN EXISTS (SELECT FROM quorate.shard) THEN
-        $name$quorate.name_transaction(pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true),
+    || CASE WHEN quorate.has_shards() THEN
+        $name$quorate.name_transaction(pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::pg_catalog.text, true),
             quorate.final_log(pg_catalog.current_setting('quorate.wrote', true)))$name$
-    ELSE format($name$pg_catalog.concat(%L, coalesce(pg_catalog.pg_sequence_last_value('quorate.reached'::pg_catalog.regclass), 0), ':',
-        pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::text, true))$name$,
-        (SELECT concat(i.region, ':', lpad(to_hex(i.incarnation), 16, '0'), ':') FROM quorate.identity i)) END
+    ELSE quorate.literal_id(quorate.slot_of_main(), false) END
 $$;
 
--- make_tell_id creates the function that sends the message. The fence sends it itself where it
+-- make_tell_id creates the function that sends the message. The fence and quick_enter send it themselves where they
 -- can, because the call would cost as much again. Replacing a function cannot change its type,
 -- so it returns a boolean, as the first version did.
 CREATE OR REPLACE FUNCTION quorate.make_tell_id() RETURNS void
@@ -116,6 +137,7 @@ BEGIN
     RETURN true;
 END
 $tell$ $create$, quorate.told_id('send_tag')));
+    PERFORM quorate.make_quick_enter();
 END $make$;
 
 -- leave_wait has a gateway await the running transaction's COMMIT instead of the server, if the

@@ -99,6 +99,7 @@ BEGIN
         UPDATE pg_proc SET proacl = f.proacl WHERE oid = f.oid;
         DELETE FROM pg_init_privs WHERE classoid = 'pg_proc'::regclass AND objoid = f.oid;
         INSERT INTO pg_init_privs SELECT f.oid, 'pg_proc'::regclass, 0, 'i', f.proacl WHERE f.proacl IS NOT NULL;
+        UPDATE pg_proc SET proacl = proacl WHERE oid = to_regproc('quorate.may_tag'); -- makes all sessions forget its answer
     END LOOP;
     IF EXISTS (SELECT FROM pg_proc WHERE proname = 'create_subscription' AND prosrc = 'pglogical_create_subscription') THEN
         UPDATE pg_proc SET prolang = (SELECT oid FROM pg_language WHERE lanname = 'plpgsql'), probin = NULL,

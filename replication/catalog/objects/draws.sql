@@ -1,22 +1,85 @@
 -- A transaction draws only from sequences of the log in which it writes. The leader of another log
 -- hands out the same values, and its marks know nothing of this transaction. nextval fires no
 -- trigger, but it keeps a lock until the transaction ends, so a deferred trigger looks at the locks
--- before COMMIT. Transactions that write no table are the sidecar's business: see catalog.EndDraws.
+-- before COMMIT, unless the session's statistics acquit the transaction. Transactions that write no
+-- table are the sidecar's business: see catalog.EndDraws.
+--
+-- The functions that each transaction runs have no search_path of their own, and name every schema: see make_fence.
 
 -- commit_check exists for that trigger; no row stays in it.
 CREATE UNLOGGED TABLE IF NOT EXISTS quorate.commit_check (log name NOT NULL);
 
--- watch_draws has check_draws run before the transaction commits. quorate.enter calls it.
+-- watch_draws has check_draws run before the transaction commits. Its row also shows whether this is a subtransaction,
+-- which spares quorate.final_log a row of its own. After SET CONSTRAINTS ALL IMMEDIATE the trigger fires at once, and queues itself again.
 CREATE OR REPLACE FUNCTION quorate.watch_draws(log text) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
-SET enable_seqscan = off AS $$ -- with which serializable transactions would conflict
+LANGUAGE plpgsql SET enable_seqscan = off AS $$ -- with which serializable transactions would conflict
 DECLARE
-    queued tid;
+    queued pg_catalog.tid;
+    writer pg_catalog.xid;
+    noted  pg_catalog.text; -- an assignment costs less than PERFORM
 BEGIN
-    SET CONSTRAINTS quorate.check_draws DEFERRED;
-    INSERT INTO quorate.commit_check VALUES (log) RETURNING ctid INTO queued;
-    DELETE FROM quorate.commit_check c WHERE c.ctid = queued;
-    PERFORM set_config('quorate.watching', 'on', true);
+    INSERT INTO quorate.commit_check VALUES (log) RETURNING ctid, xmin INTO queued, writer;
+    DELETE FROM quorate.commit_check c WHERE c.ctid OPERATOR(pg_catalog.=) queued;
+    noted := pg_catalog.set_config('quorate.watching', 'on', true) OPERATOR(pg_catalog.||)
+        CASE WHEN writer OPERATOR(pg_catalog.=) pg_catalog.pg_current_xact_id()::pg_catalog.xid THEN pg_catalog.set_config('quorate.final_log', log, true) END;
+END $$;
+
+-- own_sequences lists Quorate's sequences. It is declared immutable, so that a plan holds its result.
+-- A sequence that the result lacks costs only time.
+CREATE OR REPLACE FUNCTION quorate.own_sequences() RETURNS oid[]
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT ARRAY(SELECT c.oid FROM pg_depend d, LATERAL (SELECT c.oid FROM pg_class c WHERE c.oid = d.objid AND c.relkind = 'S' OFFSET 0) c
+                  WHERE d.refclassid = 'pg_namespace'::regclass AND d.refobjid = 'quorate'::regnamespace AND d.classid = 'pg_class'::regclass)
+$$;
+
+-- draws_only_from is true if the running transaction has certainly drawn only from sequences of a log, and keeps their
+-- gates open. False means that it is not known. It spares check_draws a copy of the lock table, during which no session
+-- can take a lock.
+--
+-- nextval and setval fetch the sequence's page, and the session counts that for the statistics. Neither ROLLBACK TO nor
+-- DISCARD SEQUENCES resets the count, and the session publishes it only between transactions. The counts may include
+-- reads and earlier transactions, which only adds suspects. A cached value needs no page, so a sequence with a cache is
+-- always a suspect.
+--
+-- A page of pg_sequence lists about ninety sequences. The counts of four pages cost as much as the lock table of an idle
+-- server, which grows with the running writers. So a further page is read for every two transactions that have begun
+-- since the oldest running one.
+CREATE OR REPLACE FUNCTION quorate.draws_only_from(log text) RETURNS boolean
+LANGUAGE plpgsql SET jit = off AS $$
+DECLARE
+    bytes    CONSTANT bigint := pg_catalog.pg_relation_size('pg_catalog.pg_sequence'::pg_catalog.regclass, 'main');
+    suspects pg_catalog.oid[];
+    suspect  pg_catalog.oid;
+    schema   pg_catalog.text;
+    cleared  pg_catalog.text; -- the schema of the last suspect
+    shard    pg_catalog.text;
+    apart    boolean;
+BEGIN
+    IF bytes OPERATOR(pg_catalog.>) 32768 THEN
+        IF (bytes OPERATOR(pg_catalog./) 8192) OPERATOR(pg_catalog.>) least(32, 4 OPERATOR(pg_catalog.+) ((pg_catalog.pg_current_xact_id()::pg_catalog.text::bigint
+              OPERATOR(pg_catalog.-) pg_catalog.pg_snapshot_xmin(pg_catalog.pg_current_snapshot())::pg_catalog.text::bigint) OPERATOR(pg_catalog./) 2)) THEN
+            RETURN false;
+        END IF;
+    END IF;
+    suspects := ARRAY(SELECT q.seqrelid FROM pg_catalog.pg_sequence q
+                       WHERE CASE WHEN q.seqcache OPERATOR(pg_catalog.>) 1 OR pg_catalog.pg_stat_get_xact_blocks_fetched(q.seqrelid) OPERATOR(pg_catalog.>) 0
+                             THEN q.seqrelid OPERATOR(pg_catalog.<>) ALL (quorate.own_sequences()) END);
+    IF pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on' OR pg_catalog.cardinality(suspects) OPERATOR(pg_catalog.>) 40 THEN
+        RETURN false;
+    END IF;
+    FOREACH suspect IN ARRAY suspects LOOP
+        schema := (pg_catalog.pg_identify_object_as_address('pg_catalog.pg_class'::pg_catalog.regclass, suspect, 0)).object_names[1];
+        CONTINUE WHEN schema OPERATOR(pg_catalog.=) cleared;
+        SELECT s.name, s.apart INTO shard, apart FROM quorate.shard s WHERE schema OPERATOR(pg_catalog.=) ANY (s.schemas);
+        -- A mere suspicion must not keep a gate of another log from closing, so only those of this log are read.
+        IF (CASE WHEN log OPERATOR(pg_catalog.<>) 'main' THEN shard OPERATOR(pg_catalog.=) log -- the transaction has entered by that gate
+                 WHEN shard IS NULL THEN pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started()
+                 WHEN NOT apart THEN quorate.gate(shard) OPERATOR(pg_catalog.=) log END) IS NOT TRUE THEN
+            RETURN false;
+        END IF;
+        cleared := schema;
+    END LOOP;
+    RETURN true;
 END $$;
 
 -- has_drawn tells a session that has called nextval from one that has only read the sequence
@@ -107,46 +170,56 @@ BEGIN
     RETURN current_setting('quorate.watching', true) = 'probed';
 END $$;
 
--- check_draws is the trigger. If SET CONSTRAINTS fires it, it is queued again. The application's
--- deferred triggers may write after it, so it makes the next write pass quorate.enter again.
-CREATE OR REPLACE FUNCTION quorate.check_draws() RETURNS trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+-- refuse_draws finds the transaction's sequences among its locks, and fails if it has drawn from one outside a log.
+CREATE OR REPLACE FUNCTION quorate.refuse_draws(log text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
-    drawn   record;
-    context text;
+    drawn record;
 BEGIN
-    IF NEW.log = '' THEN
-        PERFORM set_config('quorate.watching', 'probed', true);
-        RETURN NULL;
-    END IF;
     FOR drawn IN SELECT c.oid::regclass AS sequence, c.relpersistence = 'p' AS logged, coalesce(s.name, quorate.shard()) AS shard
                    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace LEFT JOIN quorate.shard s ON n.nspname = ANY (s.schemas)
                   WHERE c.oid = ANY (ARRAY(SELECT l.relation FROM pg_lock_status() l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock'))
                     AND c.relkind = 'S' AND c.relpersistence <> 't' AND n.nspname <> 'quorate' LOOP
         -- Looking into the gate also keeps it open until the transaction has ended.
-        CONTINUE WHEN quorate.gate(drawn.shard) = NEW.log;
+        CONTINUE WHEN quorate.gate(drawn.shard) = log;
         CONTINUE WHEN NOT quorate.has_drawn(drawn.sequence)
             AND NOT (drawn.logged AND quorate.gate(drawn.shard) IS NULL AND quorate.was_drawn_from(drawn.sequence));
         PERFORM quorate.use_up(drawn.sequence);
-        IF quorate.log_of(drawn.shard) = NEW.log THEN -- a folded shard that is being handed over
+        IF quorate.log_of(drawn.shard) = log THEN -- a folded shard that is being handed over
             PERFORM quorate.refuse(drawn.shard, 'nextval()');
         END IF;
         RAISE EXCEPTION USING ERRCODE = '0A000',
-            MESSAGE = format('cannot use sequence %s of shard %s: this transaction has written in shard %s', drawn.sequence, drawn.shard, NEW.log),
+            MESSAGE = format('cannot use sequence %s of shard %s: this transaction has written in shard %s', drawn.sequence, drawn.shard, log),
             HINT = 'Two regions would hand out the same values. Give each shard a sequence in one of its own schemas, or use gen_random_uuid().';
     END LOOP;
-    PERFORM set_config('quorate.watching', '', true);
+END $$;
+
+-- check_draws is the trigger. If SET CONSTRAINTS fires it, it is queued again. The application's
+-- deferred triggers may write after it, so it makes the next write pass quorate.enter again.
+CREATE OR REPLACE FUNCTION quorate.check_draws() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER AS $$
+DECLARE
+    context pg_catalog.text;
+    noted   pg_catalog.text;
+BEGIN
+    IF NEW.log OPERATOR(pg_catalog.=) '' THEN
+        noted := pg_catalog.set_config('quorate.watching', 'probed', true);
+        RETURN NULL;
+    ELSIF NOT quorate.draws_only_from(NEW.log) THEN
+        PERFORM quorate.refuse_draws(NEW.log);
+    END IF;
+    noted := pg_catalog.set_config('quorate.watching', '', true);
     GET DIAGNOSTICS context = PG_CONTEXT; -- a second line is of a routine, which may have that command
-    IF (strpos(context, E'\n') > 0 OR strpos(lower(current_query() COLLATE "C"), 'constraints') > 0) AND current_setting('transaction_read_only') = 'off' THEN
-        IF quorate.fired_early() THEN
+    IF pg_catalog.strpos(context, E'\n') OPERATOR(pg_catalog.>) 0
+       OR pg_catalog.strpos(pg_catalog.lower(pg_catalog.current_query() COLLATE pg_catalog."C"), 'constraints') OPERATOR(pg_catalog.>) 0 THEN
+        IF (CASE WHEN pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'off' THEN quorate.fired_early() END) THEN
+            SET CONSTRAINTS quorate.check_draws DEFERRED;
             PERFORM quorate.watch_draws(NEW.log);
             RETURN NULL;
         END IF;
     END IF;
-    PERFORM set_config('quorate.wrote', '', true);
-    IF current_setting('backtrace_functions') = 'quorate_passed' THEN
-        PERFORM set_config('backtrace_functions', '', true);
-    END IF;
+    noted := pg_catalog.set_config('quorate.wrote', '', true) OPERATOR(pg_catalog.||)
+        CASE WHEN pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.=) 'quorate_passed' THEN pg_catalog.set_config('backtrace_functions', '', true) END;
     RETURN NULL;
 END $$;
 

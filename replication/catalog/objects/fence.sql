@@ -10,6 +10,11 @@ CREATE TABLE IF NOT EXISTS quorate.shard (
     fence   oid NOT NULL             -- the function behind the fence of its tables
 );
 
+-- has_shards reports whether a transaction has a choice of logs or gates. A dropped shard keeps its row, but is folded and has no schemas.
+CREATE OR REPLACE FUNCTION quorate.has_shards() RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS
+$$ BEGIN RETURN EXISTS (SELECT FROM quorate.shard s WHERE s.apart OR s.schemas <> '{}'); END $$;
+
 -- open_view shows quorate.open to the fence, which runs with the client's rights. To replace it would wait for writers.
 DO $$ BEGIN
     IF pg_catalog.to_regclass('quorate.open_view') IS NULL THEN
@@ -75,7 +80,9 @@ END $ensure$;
 --
 -- The fence is a BEFORE statement trigger, ENABLE ALWAYS, on every table and partition. It
 -- runs as the caller. PL/pgSQL prepares each expression again in each transaction, so there
--- are few; NEW, which is null here, is none.
+-- are few; NEW, which is null here, is none. It also compiles a trigger's function once for each table that a session
+-- writes, and keeps every copy with its plans. So that function has only the short cuts and their announcement, and the
+-- usual session plans only the short form of that. All tables share the rest, which is check_fence.
 --
 -- pass also notes in backtrace_functions that the transaction has passed, which pays from
 -- its second statement on. Only superusers may change that setting, so no other
@@ -94,83 +101,100 @@ END $ensure$;
 CREATE OR REPLACE FUNCTION quorate.make_fence() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $make$
 DECLARE
-    beside CONSTANT boolean := EXISTS (SELECT FROM quorate.shard);
+    beside CONSTANT boolean := quorate.has_shards();
     look   CONSTANT text := format($look$PERFORM FROM quorate.open o
           WHERE o.shard OPERATOR(pg_catalog.=) %L
             AND o.postmaster_start OPERATOR(pg_catalog.=) pg_catalog.pg_postmaster_start_time();$look$, quorate.shard());
     silent CONSTANT text := format($silent$%s
             IF NOT FOUND THEN
-                PERFORM quorate.refuse(%L, TG_OP);
+                PERFORM quorate.refuse(%L, command);
             END IF;$silent$, replace(look, 'quorate.open ', 'quorate.open_view '), quorate.shard()); -- it announces nothing
-    short  CONSTANT text := (SELECT string_agg(format($short$
-    IF TG_NARGS OPERATOR(pg_catalog.=) 0 AND TG_OP OPERATOR(pg_catalog.<>) 'TRUNCATE' AND %s THEN
-        IF quorate.announces() AND pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.=) '0' THEN
-            IF pg_catalog.pg_client_encoding() OPERATOR(pg_catalog.=) 'UTF8' THEN
-                RAISE INFO USING ERRCODE = /* sqlnotice.Announcement */, MESSAGE = %2$s;
-            ELSE
-                PERFORM quorate.tell_gateway(/* sqlnotice.Announcement */, %2$s);
+    plain  CONSTANT text := $plain$TG_ARGV IS NULL AND TG_OP OPERATOR(pg_catalog.<>) 'TRUNCATE'$plain$;
+    opened CONSTANT text := $open$pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started()$open$;
+    shared CONSTANT text := 'quorate.check_fence(TG_ARGV IS NOT NULL, TG_OP, TG_RELID)';
+    long   CONSTANT text := format($long$IF %s AND pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.=) 'quorate_passed' THEN
+                RETURN NEW;
+            ELSIF pg_catalog.to_regclass('quorate.open') IS NULL THEN
+                RETURN NEW; -- restored outside a cluster
             END IF;
+            FOUND := %s; -- an assignment costs less than PERFORM
+            RETURN NEW;$long$, plain, CASE WHEN beside THEN format('CASE WHEN %s THEN quorate.pass(TG_OP, TG_RELID) IS NULL ELSE %s END', plain, shared) ELSE shared END);
+    short  CONSTANT text := format($short$IF (%1$s AND pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'read committed'
+      AND %2$s) IS NOT TRUE THEN
+        IF (%1$s AND %2$s
+          AND pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot())::pg_catalog.text::bigint
+              OPERATOR(pg_catalog.>) pg_catalog.pg_sequence_last_value('quorate.opened_below'::pg_catalog.regclass)) IS NOT TRUE THEN
+            %3$s
         END IF;
-        RETURN NEW;
-    END IF;$short$, format(c.condition, $open$pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started()$open$),
-        quorate.told_id('quick_tag')), '' ORDER BY c.place)
-      FROM (VALUES (1, $if$pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'read committed'
-      AND %s$if$), (2, $if$%s
-      AND pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot())::pg_catalog.text::bigint
-          OPERATOR(pg_catalog.>) pg_catalog.pg_sequence_last_value('quorate.opened_below'::pg_catalog.regclass)$if$)) c (place, condition)
-     WHERE NOT beside);
+    END IF;
+    IF quorate.announces() AND pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.=) '0' THEN
+        IF quorate.may_tag('quorate.tags_from'::pg_catalog.regclass) AND %4$s THEN
+            RAISE INFO SQLSTATE /* sqlnotice.Announcement */ USING MESSAGE = %5$s;
+        ELSIF pg_catalog.pg_client_encoding() OPERATOR(pg_catalog.=) 'UTF8' THEN
+            RAISE INFO SQLSTATE /* sqlnotice.Announcement */ USING MESSAGE = %6$s;
+        ELSE
+            PERFORM quorate.tell_gateway(/* sqlnotice.Announcement */, %6$s);
+        END IF;
+    END IF;
+    RETURN NEW;$short$, plain, opened, long, quorate.is_usual(), quorate.literal_id(quorate.slot_of_main(), true), quorate.told_id('quick_tag'));
 BEGIN
     PERFORM quorate.ensure_function('quorate.pass(text, oid)', format($create$
 CREATE OR REPLACE FUNCTION quorate.pass(command text, relation oid) RETURNS void LANGUAGE plpgsql SECURITY DEFINER AS $pass$
+DECLARE
+    noted pg_catalog.text; -- an assignment costs less than PERFORM
 BEGIN
     %2$s
     IF NOT FOUND THEN
         PERFORM quorate.refuse(%1$L, command);
         RETURN;
-    %3$sEND IF;
-    IF pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.<>) '' THEN
+    %3$sELSIF pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.<>) '' THEN
         PERFORM quorate.announce();
     END IF;
-    IF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.=) '' THEN
-        PERFORM pg_catalog.set_config('backtrace_functions', 'quorate_passed', true);
-    END IF;
+    noted := CASE WHEN pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.=) ''
+        THEN pg_catalog.set_config('backtrace_functions', 'quorate_passed', true) END;
 END
 $pass$ $create$, quorate.shard(), look, CASE WHEN beside THEN format(
     $beside$ELSIF (pg_catalog.current_setting('quorate.wrote', true) OPERATOR(pg_catalog.=) %1$L) IS NOT TRUE THEN
-        PERFORM quorate.enter(%1$L, command, relation);
+        IF NOT quorate.quick_enter(%1$L, 1) THEN
+            PERFORM quorate.enter(%1$L, command, relation);
+        END IF;
     $beside$, quorate.shard()) END));
-    PERFORM quorate.ensure_function('quorate_fence.fence()', format($create$
-CREATE OR REPLACE FUNCTION quorate_fence.fence() RETURNS trigger LANGUAGE plpgsql AS $fence$
-BEGIN%3$s
-    IF TG_NARGS OPERATOR(pg_catalog.>) 0 THEN
-        IF pg_catalog.to_regclass('quorate.open') IS NULL THEN
-            RETURN NEW; -- restored outside a cluster
-        ELSIF NOT pg_catalog.pg_relation_is_publishable(TG_RELID) AND quorate.stays_here(TG_OP, TG_RELID) THEN
+    PERFORM quorate.ensure_function('quorate.check_fence(boolean, text, oid)', format($create$
+CREATE OR REPLACE FUNCTION quorate.check_fence(marked boolean, command text, relation oid) RETURNS boolean LANGUAGE plpgsql AS $check$
+DECLARE
+    passed boolean; -- an assignment costs less than PERFORM
+BEGIN
+    IF marked THEN
+        IF NOT pg_catalog.pg_relation_is_publishable(relation) AND quorate.stays_here(command, relation) THEN
             IF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.<>) 'quorate_passed' THEN
-            %4$s
+            %3$s
             END IF;
-            RETURN NEW;
+            RETURN true;
         ELSIF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.<>) 'quorate_passed' THEN
-            PERFORM quorate.pass(TG_OP, TG_RELID);
+            passed := quorate.pass(command, relation) IS NULL;
         END IF;
         PERFORM quorate.tell_session();
     ELSIF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.<>) 'quorate_passed' THEN
-        IF pg_catalog.to_regclass('quorate.open') IS NULL THEN
-            RETURN NEW; -- restored outside a cluster
-        ELSIF %2$s THEN
-            PERFORM quorate.pass(TG_OP, TG_RELID);
+        IF %2$s THEN
+            passed := quorate.pass(command, relation) IS NULL;
         ELSE
             %1$s
         END IF;
     END IF;
-    IF TG_OP OPERATOR(pg_catalog.=) 'TRUNCATE' THEN
-        PERFORM quorate.mark_truncated(TG_RELID);
+    IF command OPERATOR(pg_catalog.=) 'TRUNCATE' THEN
+        PERFORM quorate.mark_truncated(relation);
     END IF;
-    RETURN NEW;
+    RETURN true;
 END
-$fence$ $create$, silent, CASE WHEN beside THEN 'true' ELSE
-        $if$pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL OR pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.<>) ''$if$ END, short,
-        CASE WHEN beside THEN 'PERFORM quorate.pass(TG_OP, TG_RELID);' ELSE silent END));
+$check$ $create$, silent, CASE WHEN beside THEN 'true' ELSE
+        $if$pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL OR pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.<>) ''$if$ END,
+        CASE WHEN beside THEN 'PERFORM quorate.pass(command, relation);' ELSE silent END));
+    PERFORM quorate.ensure_function('quorate_fence.fence()', format($create$
+CREATE OR REPLACE FUNCTION quorate_fence.fence() RETURNS trigger LANGUAGE plpgsql AS $fence$
+BEGIN
+    %s
+END
+$fence$ $create$, CASE WHEN beside THEN long ELSE short END));
     -- The function names the sequence, so it and its triggers are to go with that.
     IF NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_proc'::regclass AND d.objid = 'quorate_fence.fence()'::regprocedure
                       AND d.refclassid = 'pg_class'::regclass AND d.refobjid = 'quorate.opened'::regclass) THEN

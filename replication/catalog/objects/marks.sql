@@ -68,7 +68,7 @@ BEGIN
          WHERE c.oid = sequences[i] AND NOT EXISTS (
                SELECT FROM quorate.last_mark m WHERE m.sequence = sequences[i] AND m.file = c.relfilenode AND (m.value::numeric - stored[i]) * q.seqincrement >= 0);
         CONTINUE WHEN NOT FOUND;
-        CONTINUE WHEN EXISTS (SELECT FROM quorate.shard) AND quorate.log_of(quorate.shard_of(sequences[i])) <> quorate.log_of(quorate.shard_of(tables[i]));
+        CONTINUE WHEN EXISTS (SELECT FROM quorate.shard s WHERE s.apart) AND quorate.log_of(quorate.shard_of(sequences[i])) <> quorate.log_of(quorate.shard_of(tables[i]));
         present := coalesce(pg_sequence_last_value(sequences[i]), item.start);
         CONTINUE WHEN (stored[i] - present) / item.step > greatest((item.last - present) / item.step / 2, 4e6);
         INSERT INTO quorate.unmarked AS u VALUES (sequences[i], item.file, stored[i])

@@ -29,15 +29,24 @@ END $$;
 -- that is not known: the region, the incarnation of its database, a slot of the log before the
 -- transaction, and its number. Beside other shards the third part begins with the number of
 -- the shard, 0 for main, and the slot follows in 13 digits. So a version that does not know
--- this reads main's slots as ever.
+-- this reads main's slots as ever. When all other shards are dropped, the log is main's.
 CREATE OR REPLACE FUNCTION quorate.name_transaction(xid text, log text) RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT concat(i.region, ':', lpad(to_hex(i.incarnation), 16, '0'), ':', coalesce(
-               (SELECT s.number || lpad(quorate.applied_slot(s.name)::text, 13, '0') FROM quorate.shard s WHERE s.name = log AND s.number < 100000),
-               (SELECT '0' || lpad(r.slot::text, 13, '0') WHERE i.shard = log AND EXISTS (SELECT FROM quorate.shard)),
-               r.slot::text), ':', xid)
-      FROM quorate.identity i, coalesce(pg_sequence_last_value('quorate.reached'), 0) r (slot)
-$$;
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ -- a function in SQL would be planned at each call
+DECLARE
+    own  record;
+    slot text;
+BEGIN
+    SELECT i.region, i.incarnation, i.shard, EXISTS (SELECT FROM quorate.shard) AS beside INTO own FROM quorate.identity i;
+    IF NOT FOUND THEN
+        RETURN NULL;
+    ELSIF log <> own.shard THEN
+        SELECT s.number || lpad((p.state->>'applied')::bigint::text, 13, '0') INTO slot FROM quorate.shard s, quorate.published p
+         WHERE s.name = log AND s.number < 100000 AND p.shard = log;
+    ELSIF own.beside AND (log IS NOT NULL OR NOT quorate.has_shards()) THEN
+        slot := '0' || lpad(coalesce(pg_sequence_last_value('quorate.reached'), 0)::text, 13, '0');
+    END IF;
+    RETURN concat(own.region, ':', lpad(to_hex(own.incarnation), 16, '0'), ':', coalesce(slot, pg_sequence_last_value('quorate.reached')::text, '0'), ':', xid);
+END $$;
 
 -- subtransaction_probe exists for final_log and for the trigger announce_again; no row stays in it.
 CREATE UNLOGGED TABLE IF NOT EXISTS quorate.subtransaction_probe (announce boolean NOT NULL DEFAULT false);

@@ -73,16 +73,67 @@ BEGIN
             set_config('quorate.wrote', log, true);
     -- DROP INDEX CONCURRENTLY must begin without a transaction id.
     IF current_setting('quorate.watching', true) IS DISTINCT FROM 'on' AND (xid IS NOT NULL OR command <> 'DROP INDEX')
-       AND current_setting('transaction_read_only') = 'off'
-       AND EXISTS (SELECT FROM pg_sequence q WHERE q.seqrelid NOT IN ('quorate.opened'::regclass, 'quorate.reached'::regclass, 'quorate.early_permit'::regclass,
-                       'quorate.move_to'::regclass, 'quorate.move_from'::regclass, 'quorate.move_by'::regclass, 'quorate.tags_from'::regclass,
-                       'quorate.opened_below'::regclass, 'quorate.recovered_below'::regclass)) THEN
+       AND current_setting('transaction_read_only') = 'off' THEN
+        SET CONSTRAINTS quorate.check_draws DEFERRED;
         PERFORM quorate.watch_draws(log);
     END IF;
     IF current_setting('quorate.announced', true) <> '' THEN
         PERFORM quorate.announce();
     END IF;
 END $$;
+
+-- make_quick_enter creates the short cut of quorate.enter for the usual first write. The caller has found the gate of main,
+-- or of a shard that is apart, open for that shard's own log. A transaction without an id has written in no other log, and
+-- gets an id above the horizon. For any other transaction the function does nothing and returns false, and quorate.enter decides.
+-- It lets nobody past a fence, because the caller looks into the gate itself.
+--
+-- It also sends the usual announcement: outside a subtransaction, and for a request that began after the opening. It leaves
+-- every other one to quorate.announce.
+CREATE OR REPLACE FUNCTION quorate.make_quick_enter() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $make$
+BEGIN
+    PERFORM quorate.ensure_function('quorate.quick_enter(text, integer)', format($create$
+CREATE OR REPLACE FUNCTION quorate.quick_enter(log text, number integer) RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER AS $quick$
+DECLARE
+    noted boolean; -- an assignment costs less than PERFORM
+    slot  pg_catalog.text;
+BEGIN
+    IF pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL OR pg_catalog.current_setting('quorate.wrote', true) OPERATOR(pg_catalog.<>) ''
+       OR pg_catalog.current_setting('quorate.sidecar', true) OPERATOR(pg_catalog.=) 'on' OR pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'on' THEN
+        RETURN false;
+    END IF;
+    noted := pg_catalog.num_nulls(pg_catalog.pg_try_advisory_xact_lock_shared(1903521650, number), pg_catalog.set_config('quorate.wrote', log, true),
+        quorate.watch_draws(log)) IS NULL;
+    IF NOT quorate.announces() THEN
+        NULL;
+    ELSIF (pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.=) '0' AND %2$s
+           AND pg_catalog.current_setting('quorate.final_log', true) OPERATOR(pg_catalog.=) log) IS NOT TRUE THEN
+        NULL;
+    ELSIF number OPERATOR(pg_catalog.=) 1 THEN
+        IF pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started() THEN
+            IF quorate.may_tag('quorate.tags_from'::pg_catalog.regclass) THEN
+                RAISE INFO SQLSTATE /* sqlnotice.Announcement */ USING MESSAGE = %3$s;
+                RETURN true;
+            END IF;
+        END IF;
+    ELSE
+        SELECT p.state OPERATOR(pg_catalog.->>) 'applied' INTO slot FROM quorate.published p
+         WHERE p.shard OPERATOR(pg_catalog.=) log AND number OPERATOR(pg_catalog.<) 100000
+           AND (SELECT l.level FROM quorate.level l) OPERATOR(pg_catalog.>=) /* catalog.LevelUnfinished */
+           AND NOT EXISTS (SELECT FROM quorate.opening_time o WHERE o.shard OPERATOR(pg_catalog.=) log
+                              AND o.opened OPERATOR(pg_catalog.>) least(pg_catalog.statement_timestamp(), pg_catalog.transaction_timestamp()));
+        IF slot IS NOT NULL THEN
+            RAISE INFO SQLSTATE /* sqlnotice.Announcement */ USING MESSAGE = %1$s;
+            RETURN true;
+        END IF;
+    END IF;
+    IF pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.<>) '' THEN
+        PERFORM quorate.announce();
+    END IF;
+    RETURN true;
+END
+$quick$ $create$, quorate.literal_id($slot$number, pg_catalog.lpad(slot, 13, '0')$slot$, true), quorate.is_usual(), quorate.literal_id(quorate.slot_of_main(), true)));
+END $make$;
 
 -- make_gate creates a shard's gate, unless it is there, and the functions behind its fence.
 -- A gate that is there may be moved at the same time.
@@ -105,14 +156,15 @@ CREATE UNLOGGED TABLE quorate.gate_%1$s (
     PERFORM quorate.guard_rows(format('quorate.gate_%s', number)::regclass);
     PERFORM quorate.ensure_function(format('quorate_fence.fence_%s()', number), format($create$
 CREATE OR REPLACE FUNCTION quorate_fence.fence_%2$s() RETURNS trigger LANGUAGE plpgsql AS $fence$
+DECLARE
+    log pg_catalog.text;
 BEGIN
     IF pg_catalog.to_regclass('quorate.gate_%2$s') IS NULL THEN
         RETURN NULL; -- restored outside a cluster
     END IF;
-    PERFORM FROM quorate.gate_%2$s_view o
-      WHERE o.log OPERATOR(pg_catalog.=) pg_catalog.current_setting('quorate.wrote', true)
-        AND o.postmaster_start OPERATOR(pg_catalog.=) pg_catalog.pg_postmaster_start_time();
-    IF NOT FOUND THEN
+    SELECT o.log INTO log FROM quorate.gate_%2$s_view o WHERE o.postmaster_start OPERATOR(pg_catalog.=) pg_catalog.pg_postmaster_start_time();
+    IF (CASE WHEN log OPERATOR(pg_catalog.=) pg_catalog.current_setting('quorate.wrote', true) THEN true
+             WHEN log OPERATOR(pg_catalog.=) %1$L THEN quorate.quick_enter(%1$L, %2$s) END) IS NOT TRUE THEN
         PERFORM quorate.enter(%1$L, TG_OP, TG_RELID);
     END IF;
     IF TG_NARGS OPERATOR(pg_catalog.>) 0 THEN

@@ -46,3 +46,19 @@ BEGIN
             IS NOT NULL THEN ''::pg_catalog.text END
         ELSE quorate.send_tag() END;
 END $$;
+
+-- may_tag tells whether the fence may emit the tag itself. The request must have begun after the opening, and every role must have
+-- the privilege. Once a session's request has begun after the opening, so have all its later ones. So the function is declared
+-- immutable, and the caller's plan holds the result until the fence closes.
+--
+-- Closing resets quorate.tags_from, which invalidates each plan that has it as a constant: that is what the argument is for. A session
+-- learns of this at the latest when it locks quorate.opened, so the caller must do that in an earlier expression. A change of the
+-- privilege invalidates the plan too: see align_wrapped.
+CREATE OR REPLACE FUNCTION quorate.may_tag(opening regclass) RETURNS boolean
+LANGUAGE plpgsql IMMUTABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN (opening = 'quorate.tags_from'::regclass
+        AND to_timestamp(pg_sequence_last_value('quorate.tags_from')::float8 / 1e6::float8) < least(statement_timestamp(), transaction_timestamp())
+        AND has_function_privilege('public', coalesce(to_regprocedure('quorate_pg_logical_emit_message(boolean, text, text)'),
+                to_regprocedure('quorate_pg_logical_emit_message(boolean, text, text, boolean)')), 'EXECUTE')) IS TRUE;
+END $$;
