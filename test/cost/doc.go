@@ -12,6 +12,9 @@
 //     statement, as a multiple of those in a database without Quorate. The schema changes are rolled
 //     back, so this figure leaves out what they do at COMMIT. A session with a tag sends its requests
 //     through package results, as the leader's sidecar does.
+//   - On the same server, the grid: each kind of table and of work, and then an insert and TPC-B beside shards and after the
+//     last one is dropped. One session counts many cells, and a cell is the cheapest of a few repetitions. The memory that a
+//     session keeps for a table is counted there too.
 //   - In a sandbox with a further database that no client uses: the queries that this database gets in a minute,
 //     and while the first database commits.
 //   - In another sandbox, for one command of a mixed migration: the statements that each server runs, also

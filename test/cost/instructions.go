@@ -71,8 +71,9 @@ func boundInserts(ctx context.Context, conn *pgconn.PgConn, n int) error {
 	return err
 }
 
-// countInstructions starts the server of a stopped leader without its sidecar, and opens the fence by hand.
-func countInstructions(ctx context.Context, valgrind, dataDir, database string, report *report) (err error) {
+// withServer calls f while the server of a stopped leader runs without its sidecar. valgrind is the command under which it
+// runs, or nil. Its last argument is completed by the name of the files of counts.
+func withServer(ctx context.Context, dataDir string, valgrind []string, f func(*countedServer) error) (err error) {
 	runtime.LockOSThread() // the server gets its parent-death signal when this thread ends
 	defer runtime.UnlockOSThread()
 	s := countedServer{postgres.Server{Dir: filepath.Dir(dataDir), AnswerWithin: 5 * time.Minute, Settings: map[string]string{
@@ -85,14 +86,31 @@ func countInstructions(ctx context.Context, valgrind, dataDir, database string, 
 		return err
 	}
 	s.Spawn = func(cmd *exec.Cmd) error {
-		cmd.Path, cmd.SysProcAttr.Pdeathsig = valgrind, syscall.SIGQUIT
-		cmd.Args = append([]string{valgrind, "-q", "--tool=cachegrind", "--cache-sim=no", "--cachegrind-out-file=" + s.countsFile("%p")}, cmd.Args...)
+		cmd.SysProcAttr.Pdeathsig = syscall.SIGQUIT
+		if last := len(valgrind) - 1; last >= 0 {
+			cmd.Path = valgrind[0]
+			cmd.Args = slices.Concat(valgrind[:last], []string{"-q", valgrind[last] + s.countsFile("%p")}, cmd.Args)
+		}
 		return cmd.Start()
 	}
 	defer func() { err = errors.Join(err, s.Stop(context.WithoutCancel(ctx), syscall.SIGQUIT)) }()
 	if _, err := s.Start(ctx); err != nil {
 		return err
 	}
+	return f(&s)
+}
+
+// countInstructions counts whole sessions under cachegrind, and then the grid.
+func countInstructions(ctx context.Context, valgrind, dataDir, database string, report *report) error {
+	cachegrind := []string{valgrind, "--tool=cachegrind", "--cache-sim=no", "--cachegrind-out-file="}
+	if err := withServer(ctx, dataDir, cachegrind, func(s *countedServer) error { return s.countSessions(ctx, database, report) }); err != nil {
+		return err
+	}
+	return countGrid(ctx, valgrind, dataDir, database, report)
+}
+
+// countSessions opens the fence by hand, and compares short sessions with long ones.
+func (s *countedServer) countSessions(ctx context.Context, database string, report *report) error {
 	ours, plain := s.DSN(database)+"?sslmode=disable", s.DSN("plain")+"?sslmode=disable"
 	// These first sessions also write the files from which later ones fill their caches.
 	if _, err := s.session(ctx, ours, queries([]string{"SELECT quorate.open_fence('main', 1000000, 1)", "SELECT quorate.note_opened()",
