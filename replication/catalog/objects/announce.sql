@@ -120,14 +120,14 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     ELSE quorate.literal_id(quorate.slot_of_main(), false) END
 $$;
 
--- make_tell_id creates the function that sends the message. The fence and quick_enter send it themselves where they
--- can, because the call would cost as much again. Replacing a function cannot change its type,
--- so it returns a boolean, as the first version did.
+-- make_tell_id creates the functions that send the message. quick_announce is for those who have taken a short cut of the fence,
+-- and tell_id for all others. The fence and quick_enter send the usual message themselves, because the call would cost as much again.
+-- Replacing a function cannot change its type, so tell_id returns a boolean, as the first version did.
 CREATE OR REPLACE FUNCTION quorate.make_tell_id() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $make$
 BEGIN
-    PERFORM quorate.ensure_function('quorate.tell_id()', format($create$
-CREATE OR REPLACE FUNCTION quorate.tell_id() RETURNS boolean LANGUAGE plpgsql AS $tell$
+    PERFORM quorate.ensure_function(f.signature, format($create$
+CREATE OR REPLACE FUNCTION %2$s RETURNS boolean LANGUAGE plpgsql AS $tell$
 BEGIN
     IF pg_catalog.pg_client_encoding() OPERATOR(pg_catalog.=) 'UTF8' THEN
         RAISE INFO USING ERRCODE = /* sqlnotice.Announcement */, MESSAGE = %1$s;
@@ -136,7 +136,8 @@ BEGIN
     END IF;
     RETURN true;
 END
-$tell$ $create$, quorate.told_id('send_tag')));
+$tell$ $create$, quorate.told_id(f.tagger), f.signature))
+       FROM (VALUES ('quorate.tell_id()', 'send_tag'), ('quorate.quick_announce()', 'quick_tag')) f (signature, tagger);
     PERFORM quorate.make_quick_enter();
 END $make$;
 

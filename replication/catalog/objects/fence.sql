@@ -81,8 +81,8 @@ END $ensure$;
 -- The fence is a BEFORE statement trigger, ENABLE ALWAYS, on every table and partition. It
 -- runs as the caller. PL/pgSQL prepares each expression again in each transaction, so there
 -- are few; NEW, which is null here, is none. It also compiles a trigger's function once for each table that a session
--- writes, and keeps every copy with its plans. So that function has only the short cuts and their announcement, and the
--- usual session plans only the short form of that. All tables share the rest, which is check_fence.
+-- writes, and keeps every copy with its plans. So that function has only the short cuts and the usual announcement.
+-- All tables share the rest: check_fence and quick_announce.
 --
 -- pass also notes in backtrace_functions that the transaction has passed, which pays from
 -- its second statement on. Only superusers may change that setting, so no other
@@ -130,13 +130,11 @@ DECLARE
     IF quorate.announces() AND pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.=) '0' THEN
         IF quorate.may_tag('quorate.tags_from'::pg_catalog.regclass) AND %4$s THEN
             RAISE INFO SQLSTATE /* sqlnotice.Announcement */ USING MESSAGE = %5$s;
-        ELSIF pg_catalog.pg_client_encoding() OPERATOR(pg_catalog.=) 'UTF8' THEN
-            RAISE INFO SQLSTATE /* sqlnotice.Announcement */ USING MESSAGE = %6$s;
         ELSE
-            PERFORM quorate.tell_gateway(/* sqlnotice.Announcement */, %6$s);
+            FOUND := quorate.quick_announce();
         END IF;
     END IF;
-    RETURN NEW;$short$, plain, opened, long, quorate.is_usual(), quorate.literal_id(quorate.slot_of_main(), true), quorate.told_id('quick_tag'));
+    RETURN NEW;$short$, plain, opened, long, quorate.is_usual(), quorate.literal_id(quorate.slot_of_main(), true));
 BEGIN
     PERFORM quorate.ensure_function('quorate.pass(text, oid)', format($create$
 CREATE OR REPLACE FUNCTION quorate.pass(command text, relation oid) RETURNS void LANGUAGE plpgsql SECURITY DEFINER AS $pass$

@@ -7,7 +7,7 @@
 CREATE OR REPLACE FUNCTION quorate.public_functions() RETURNS name[] LANGUAGE sql IMMUTABLE RETURN '{
     applied_slot, leader, outcome, read_after, shard_of, trace, transaction_id,
     committed_in, log_complete, log_named, log_of, namesakes, parse_transaction_id, shard,
-    announce, announces, check_fence, commit_early, enter, gate, mark_truncated, may_tag, pass, pause, quick_enter, quick_tag,
+    announce, announces, check_fence, commit_early, enter, gate, mark_truncated, may_tag, pass, pause, quick_announce, quick_enter, quick_tag,
     refuse, refuse_second, send_tag, started, stays_here, tell_gateway, tell_id, tell_session, unmute,
     begin_own, ddl_drop, ddl_start, drop_own, is_bookkeeping, is_further, is_open, is_replay, is_sidecar, has_origin, loosen, may_be_own, note_dropped_owned, note_names, note_rewrite,
     refuse_apart, refuse_drop, set_notes_aside, target,

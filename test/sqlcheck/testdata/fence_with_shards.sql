@@ -60,6 +60,24 @@ BEGIN
 END
 $function$
 
+CREATE OR REPLACE FUNCTION quorate.quick_announce()
+ RETURNS boolean
+ LANGUAGE plpgsql
+AS $function$
+BEGIN
+    IF pg_catalog.pg_client_encoding() OPERATOR(pg_catalog.=) 'UTF8' THEN
+        RAISE INFO USING ERRCODE = 'QU001', MESSAGE = CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' THEN quorate.unmute() ELSE '' END OPERATOR(pg_catalog.||) CASE WHEN pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) '' THEN quorate.commit_early() ELSE '' END OPERATOR(pg_catalog.||) CASE WHEN pg_catalog.current_setting('quorate.tag', true) OPERATOR(pg_catalog.<>) ''
+        THEN quorate.quick_tag() ELSE '' END OPERATOR(pg_catalog.||) quorate.name_transaction(pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::pg_catalog.text, true),
+            quorate.final_log(pg_catalog.current_setting('quorate.wrote', true)));
+    ELSE
+        PERFORM quorate.tell_gateway('QU001', CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' THEN quorate.unmute() ELSE '' END OPERATOR(pg_catalog.||) CASE WHEN pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) '' THEN quorate.commit_early() ELSE '' END OPERATOR(pg_catalog.||) CASE WHEN pg_catalog.current_setting('quorate.tag', true) OPERATOR(pg_catalog.<>) ''
+        THEN quorate.quick_tag() ELSE '' END OPERATOR(pg_catalog.||) quorate.name_transaction(pg_catalog.set_config('quorate.announced', pg_catalog.pg_current_xact_id()::pg_catalog.text, true),
+            quorate.final_log(pg_catalog.current_setting('quorate.wrote', true))));
+    END IF;
+    RETURN true;
+END
+$function$
+
 CREATE OR REPLACE FUNCTION quorate.quick_enter(log text, number integer)
  RETURNS boolean
  LANGUAGE plpgsql
