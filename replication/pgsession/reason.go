@@ -35,6 +35,7 @@ const (
 	ForShutdown
 	ForReplacement
 	ForSidecar
+	ForGateway
 	reasonCount
 )
 
@@ -58,6 +59,7 @@ var reasons = [reasonCount]struct{ label, text string }{
 	ForShutdown:        {"shutdown", "the server is about to shut down"},
 	ForReplacement:     {"database_replaced", "its database was being replaced, renamed or dropped by Quorate"},
 	ForSidecar:         {"sidecar", "it held a replication slot, an origin or a name that belongs to the sidecar"},
+	ForGateway:         {"gateway", "its gateway could not let it go on"},
 }
 
 // Reasons returns all reasons.
@@ -82,6 +84,16 @@ func (r Reason) Ended() uint64 { return endedClients[r].Load() }
 // LogEndedTo names the logger for the sessions that Terminate ends. Until then that is slog's default.
 func LogEndedTo(log *slog.Logger) { endedLog.Store(log) }
 
+// ReportClosed counts and logs a client's session that a gateway has closed. parameters are those of the client's
+// start-up packet, and told is the error that the client got.
+func ReportClosed(parameters map[string]string, told error) {
+	endedClients[ForGateway].Add(1)
+	cmp.Or(endedLog.Load(), slog.Default()).Info(ForGateway.sentence(), "reason", ForGateway.String(), "role", parameters["user"],
+		"database", cmp.Or(parameters["database"], parameters["user"]), "application", parameters["application_name"], "told", told)
+}
+
+func (r Reason) sentence() string { return "ended a client's session, because " + reasons[r].text }
+
 // namesWithin bounds the query for the names of roles and databases.
 const namesWithin = 2 * time.Second
 
@@ -93,7 +105,7 @@ func report(ctx context.Context, conn *pgconn.PgConn, reason Reason, clients Ses
 	endedClients[reason].Add(uint64(len(clients)))
 	log, names := cmp.Or(endedLog.Load(), slog.Default()), namesOfOIDs(ctx, conn, clients)
 	for _, s := range clients {
-		log.Info("ended a client's session, because "+reasons[reason].text, "reason", reason.String(), "pid", s.PID,
+		log.Info(reason.sentence(), "reason", reason.String(), "pid", s.PID,
 			"role", cmp.Or(names["role "+s.role], "OID "+s.role), "database", cmp.Or(names["database "+s.database], s.database), "application", s.Application)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"quorate/replication/pgsession"
 	"quorate/sidecar/consumers/replicationslots"
 	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/refusal"
@@ -82,6 +83,12 @@ func (g *Gateway) proxy(ctx context.Context, s *session) {
 		s.end(refusal.New(refusal.CodeAdminShutdown, "terminating connection because the sidecar shuts down"))
 	})()
 	s.run(end)
+	s.mu.Lock()
+	why := s.why
+	s.mu.Unlock()
+	if why != nil {
+		pgsession.ReportClosed(s.request.Parameters, why)
+	}
 }
 
 // logIn opens the session that a start-up packet asks for: route, authenticate, connect. Routing comes

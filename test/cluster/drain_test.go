@@ -77,6 +77,10 @@ func TestMaintenance(t *testing.T) {
 		}
 		draining.ends(t, "")
 		c.refuses("it is drained", "leader", "transfer", "--to", "r1")
+		counted, logged := c.metric("r1", `quorate_ended_sessions_total\{.*reason="gateway".*\}`), c.logged("r1", "its gateway could not let it go on")
+		if counted < 3 || logged != counted {
+			t.Errorf("r1 has counted %d closed sessions and logged %d, want a line for each of its three or more", counted, logged)
+		}
 		c.KillNow("r1", sandbox.Both)
 		var rows int
 		if err := elsewhere.QueryRow(ctx, "SELECT count(*) FROM counted").Scan(&rows); err != nil || rows != acknowledged+1 {
