@@ -81,6 +81,12 @@ var All = []Feature{
 	}, 18: {
 		"ALTER TABLE permission ADD COLUMN sorted uuid DEFAULT uuidv7()", "INSERT INTO permission (role_id) SELECT generate_series(1, 20)",
 	}}},
+	{Name: "A new column's default, or a `USING`, that calls a function which writes", Way: Replicated, SQL: []string{
+		"CREATE TABLE counter (last int)", "INSERT INTO counter VALUES (0)",
+		"CREATE FUNCTION next_number() RETURNS int LANGUAGE sql BEGIN ATOMIC UPDATE counter SET last = last + 1 RETURNING last; END",
+		"CREATE TABLE invoice (id int PRIMARY KEY)", "INSERT INTO invoice SELECT generate_series(1, 20)",
+		"ALTER TABLE invoice ADD number int DEFAULT next_number()", "ALTER TABLE invoice ALTER number TYPE bigint USING next_number()",
+	}},
 	{Name: "`ALTER COLUMN … TYPE`, with or without `USING`", Way: Replicated, SQL: []string{
 		"CREATE TABLE art (id int PRIMARY KEY, tags text[], at timestamptz, meta text, r float8)", "INSERT INTO art VALUES (1, '{a,b}', '2025-01-01 00:00+00', 'm', 0.1), (2, NULL, now(), 'n', 0.2)",
 		"ALTER TABLE art ALTER tags TYPE text USING array_to_string(tags, ',')", "ALTER TABLE art ALTER at TYPE bigint USING extract(epoch FROM at)::bigint",
