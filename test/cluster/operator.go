@@ -90,12 +90,12 @@ func (c *Cluster) HandOverShard(shard, to string, flags ...string) string {
 	return out
 }
 
-// answeredLate matches the refusal of a command, before it has changed anything, because a region that runs took
+// AnsweredLate matches the refusal of a command, before it has changed anything, because a region that runs took
 // longer to answer than the leader waits. Several clusters that share two processors cause that.
-var answeredLate = regexp.MustCompile(`(cannot lead: does not answer: |does not show its region.yaml \()(context deadline exceeded|timed out)|do not answer, or run a version that knows no shards`)
+var AnsweredLate = regexp.MustCompile(`(cannot lead: does not answer: |does not show its region.yaml \()(context deadline exceeded|timed out)|do not answer, or run a version that knows no shards`)
 
-// repeatsMax bounds how often once repeats a command.
-const repeatsMax = 2
+// RepeatsMax bounds how often a test repeats a command.
+const RepeatsMax = 2
 
 // once runs a command after its precondition. A failure fails the test, as it would stop an operator, unless
 // one of the two reasons below explains it. No precondition can rule these out.
@@ -110,9 +110,9 @@ func (c *Cluster) once(precondition func(), args []string) string {
 		}
 		failure := fmt.Sprintf("paxosctl %s: %v: %s", strings.Join(args, " "), err, out)
 		switch {
-		case repeats == repeatsMax:
+		case repeats == RepeatsMax:
 			c.t.Fatal(failure)
-		case answeredLate.MatchString(out):
+		case AnsweredLate.MatchString(out):
 			c.t.Logf("repeated, because a region answered late: %s", failure)
 		default:
 			c.t.Log(failure)

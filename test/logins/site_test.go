@@ -301,8 +301,25 @@ func (s *site) awaitProbe(r *region, path string) {
 	eventually.NoError(s.t, patience, path+" of "+r.name, func(ctx context.Context) error { return probe(ctx, r, path) })
 }
 
-// transfer hands leadership over, once the successor is ready.
+// transfer hands leadership over, once the successor is ready. Like cluster.HandOver, it repeats the command only if
+// that was refused because a region answered late.
 func (s *site) transfer(from, to *region) {
+	s.t.Helper()
+	for repeats := 0; ; repeats++ {
+		s.awaitSuccessor(from, to)
+		out, err := s.paxosctl(from, "leader", "transfer", "--to", to.name).CombinedOutput()
+		if err == nil {
+			break
+		}
+		if repeats == cluster.RepeatsMax || !cluster.AnsweredLate.Match(out) {
+			s.t.Fatalf("transfer to %s: %v\n%s", to.name, err, out)
+		}
+		s.t.Logf("repeated, because a region answered late: %s", out)
+	}
+	s.awaitProbe(to, "/leader")
+}
+
+func (s *site) awaitSuccessor(from, to *region) {
 	s.t.Helper()
 	successor := cluster.Successor{Region: to.name}
 	eventually.NoError(s.t, patience, to.name+" is ready to lead", func(context.Context) error {
@@ -313,8 +330,6 @@ func (s *site) transfer(from, to *region) {
 		}
 		return successor.Unready(from.name, view)
 	})
-	s.run(s.paxosctl(from, "leader", "transfer", "--to", to.name))
-	s.awaitProbe(to, "/leader")
 }
 
 func read(t *testing.T, path string) string {
