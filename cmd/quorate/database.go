@@ -125,6 +125,10 @@ func checkServer(ctx context.Context, conn *pgx.Conn, cfg config.Config, out io.
 		if err != nil {
 			return err
 		}
+		// Before the installation, both name the roles with an MD5 password.
+		if isMD5 := func(p preflight.Problem) bool { return p.Name == preflight.MD5Passwords }; slices.ContainsFunc(changes, isMD5) {
+			logins = slices.DeleteFunc(logins, isMD5)
+		}
 		problems = slices.Concat(problems, changes, logins)
 		if err := printRisks(ctx, conn, info.Further, out); err != nil {
 			return err

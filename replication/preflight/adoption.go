@@ -13,6 +13,9 @@ import (
 // namedMax is how many objects a problem names.
 const namedMax = 10
 
+// MD5Passwords names the problem of roles whose password the gateway cannot check.
+const MD5Passwords = "md5_passwords"
+
 // change is something in a database that behaves differently once Quorate is installed.
 type change struct {
 	name  string
@@ -63,7 +66,7 @@ var changes = []change{
 		mend:  "ALTER TABLE … ADD PRIMARY KEY, if the table is large and its rows change",
 	},
 	{
-		name:  "md5_passwords",
+		name:  MD5Passwords,
 		query: "SELECT quote_ident(rolname) FROM pg_authid WHERE rolcanlogin AND rolpassword LIKE 'md5%'",
 		text:  "roles with an MD5 password cannot log in through the gateway",
 		mend:  "SET password_encryption = 'scram-sha-256', then ALTER ROLE … PASSWORD",

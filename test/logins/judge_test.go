@@ -283,7 +283,7 @@ var (
 // from finding that one, or of the way in which the role's password is stored.
 func (j *judge) checkHasNamed(r *region, l login, direct verdict) bool {
 	files, said := j.loaded[r].rules, j.check(r)
-	if l.role.stored == asMD5 && direct.method == "md5" && strings.Contains(said, l.role.name) {
+	if l.role.stored == asMD5 && direct.method == "md5" && strings.Contains(said, "stored as MD5: "+l.role.name) {
 		return true
 	}
 	for _, m := range namedLine.FindAllStringSubmatch(said, -1) {

@@ -41,7 +41,7 @@ func Read(ctx context.Context, conn *pgx.Conn) (*Rules, error) {
 type Setup struct {
 	Enforced bool // enforce_pg_hba
 	Exposed  bool // other machines can reach the gateway
-	// Passwords asks for the roles too that a line trusts, and that cannot use the gateway because they have no password.
+	// Passwords asks for the roles too that a line admits, and that cannot use the gateway because they have no SCRAM password.
 	Passwords bool
 	// Ways has the address and TLS of each way in which the sidecar reaches its server with a SCRAM password. The first is its own.
 	Ways []hba.Client

@@ -69,6 +69,12 @@ func TestProblems(t *testing.T) {
 			t.Errorf("%s: got %q, want %q: %v", tc.name, got, tc.want, err)
 		}
 	}
+	postgrestest.Exec(t, conn, "SET password_encryption = md5", "CREATE ROLE dated LOGIN PASSWORD 'secret'")
+	write(debian + "host app dated all md5")
+	problems, err := Problems(t.Context(), conn, Setup{Enforced: true, Passwords: true, Ways: []hba.Client{{Address: hba.Loopback}}})
+	if err != nil || len(problems) != 1 || !strings.Contains(problems[0].Text, "stored as MD5: dated") {
+		t.Errorf("beside a role with an MD5 password the problems are %v: %v", problems, err)
+	}
 }
 
 // reloaded is a server that has loaded its files at a time.

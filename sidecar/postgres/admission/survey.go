@@ -21,6 +21,7 @@ type survey struct {
 
 	stranded     map[*hba.Line][]string // the roles that the line admits, and for which the sidecar has no line of its own
 	passwordless []string
+	storedAsMD5  []string
 }
 
 // role is one that can log in.
@@ -28,10 +29,12 @@ type role struct {
 	Name       string
 	Replicates bool
 	NoPassword bool // it has none, and is not the sidecar's or the first superuser
+	MD5        bool // its password is stored as MD5
 }
 
 func (r *Rules) survey(ctx context.Context, conn *pgx.Conn, setup Setup) ([]preflight.Problem, error) {
-	rows, _ := conn.Query(ctx, `SELECT rolname, rolreplication OR rolsuper, rolpassword IS NULL AND oid <> 10 AND rolname <> session_user
+	rows, _ := conn.Query(ctx, `SELECT rolname, rolreplication OR rolsuper, rolpassword IS NULL AND oid <> 10 AND rolname <> session_user,
+		starts_with(rolpassword, 'md5') IS TRUE
 		FROM pg_authid WHERE rolcanlogin ORDER BY 1`)
 	roles, err := pgx.CollectRows(rows, pgx.RowToStructByPos[role])
 	if err != nil {
@@ -106,6 +109,8 @@ func (s *survey) tryLine(l *hba.Line, who role, c hba.Client) error {
 	case who.NoPassword && (l.Method == hba.Trust || !s.Enforced && (l.Method == hba.Cert || l.Method == hba.LDAP)):
 		s.passwordless = add(s.passwordless)
 		return nil
+	case who.MD5 && l.Method.TakesSCRAM():
+		s.storedAsMD5 = add(s.storedAsMD5)
 	case !s.Enforced && !l.Method.TakesSCRAM(): // it is among those that are not upheld
 		return nil
 	}
@@ -148,6 +153,10 @@ func (s *survey) problems() (found []preflight.Problem) {
 	if s.Passwords && len(s.passwordless) > 0 {
 		found = append(found, preflight.Problem{Name: problemPasswords, Text: "these roles cannot log in through the gateway, because they have no password: " + some(s.passwordless),
 			Mend: "give them SCRAM passwords, or admit them by cert or ldap under enforce_pg_hba (" + guide + ")"})
+	}
+	if s.Passwords && len(s.storedAsMD5) > 0 {
+		found = append(found, preflight.Problem{Name: preflight.MD5Passwords, Text: "these roles cannot log in through the gateway, because their password is stored as MD5: " + some(s.storedAsMD5),
+			Mend: "SET password_encryption = 'scram-sha-256', then ALTER ROLE … PASSWORD"})
 	}
 	return found
 }
