@@ -30,6 +30,9 @@ func TestLostFeatures(t *testing.T) {
 	c.scenario(t, "a probe that cannot be tried", probeIsRepeated)
 }
 
+// exceptWholeFiles spares the function by which the gateway reads pg_hba.conf. The WAL is read in parts, by its namesakes.
+const exceptWholeFiles = "prosrc <> 'pg_read_binary_file_all'"
+
 // renameBuiltIn renames functions in a region's two databases, without the sidecar knowing, and
 // restarts the sidecar.
 func (c *Cluster) renameBuiltIn(region, from, to string) {
@@ -37,7 +40,7 @@ func (c *Cluster) renameBuiltIn(region, from, to string) {
 	c.KillNow(region, sandbox.Sidecar)
 	for _, dsn := range []string{c.DSN(region), c.maintenanceDSN(region)} {
 		runOn(c.t, dsn, asOperator, "SET synchronous_commit = local",
-			fmt.Sprintf("UPDATE pg_proc SET proname = '%s' WHERE proname = '%s' AND pronamespace = 'pg_catalog'::regnamespace", to, from))
+			fmt.Sprintf("UPDATE pg_proc SET proname = '%s' WHERE proname = '%s' AND pronamespace = 'pg_catalog'::regnamespace AND %s", to, from, exceptWholeFiles))
 	}
 	c.StartAgain(region)
 }

@@ -72,7 +72,7 @@ func (s *source) read(ctx context.Context, conn *pgx.Conn, path string) error {
 
 // readFile returns nothing for a file that is missing.
 func readFile(ctx context.Context, conn *pgx.Conn, path string) (text []byte, err error) {
-	err = conn.QueryRow(ctx, "SELECT pg_read_binary_file($1, 0, (pg_stat_file($1, true)).size, true)", path).Scan(&text)
+	err = conn.QueryRow(ctx, "SELECT CASE WHEN (pg_stat_file($1, true)).size IS NOT NULL THEN pg_read_binary_file($1) END", path).Scan(&text)
 	return text, err
 }
 
