@@ -336,7 +336,9 @@ BEGIN
             PERFORM quorate.fit_reports(m) FROM unnest(members) m WHERE EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = m AND t.tgname = 'quorate_generated' OFFSET 0);
             CONTINUE;
         ELSIF (SELECT bool_or(c.relhassubclass OR c.relkind = 'c' OR quorate.is_replaced(c.xmax)) FROM pg_class c WHERE c.oid = altered) IS NOT FALSE THEN
-            members := members || ARRAY(SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation' AND l.mode = 'AccessExclusiveLock');
+            -- A member that the command has not locked is unchanged, and has_report would wait for its lock.
+            members := altered || ARRAY(SELECT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation'
+                                           AND (l.mode = 'AccessExclusiveLock' OR l.relation = ANY (members)));
         END IF;
         PERFORM quorate.fit_reports(m.member) FROM (SELECT DISTINCT unnest(members)) m (member) WHERE quorate.has_report(m.member);
     END LOOP;
