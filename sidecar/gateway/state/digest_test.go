@@ -15,7 +15,8 @@ func TestRoutinesDigest(t *testing.T) {
 		changes bool
 	}{
 		{"CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'", true},
-		{"CREATE TABLE t (id int PRIMARY KEY, parent int REFERENCES t); CREATE VIEW v AS TABLE t", false},
+		{"CREATE TABLE t (id int PRIMARY KEY, parent int REFERENCES t)", false},
+		{"CREATE VIEW v AS TABLE t", true}, // it may read the snapshot
 		{"CREATE TRIGGER stamp BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION stamp()", true},
 		{"ALTER TABLE t RENAME TO u", true},
 		{"ALTER TABLE u DISABLE TRIGGER stamp", true},
