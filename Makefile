@@ -1,6 +1,6 @@
 # Every target runs from a clean checkout; tools are pinned in go.mod (go tool).
 .DEFAULT_GOAL := build
-.PHONY: help recovery setup build install package image test-package test-machines test-chart test-kubernetes test-alerts demo demo-down cost bench bench-failover bench-consensus bench-replay bench-jobs bench-backup bench-gateway bench-member bench-tpcc bench-slots report versions test-unit test-changed test test-long test-generated test-release test-versions test-clients test-pools test-applications lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
+.PHONY: help recovery setup build install package image test-package test-machines test-chart test-kubernetes test-alerts demo demo-down cost bench bench-failover bench-consensus bench-replay bench-jobs bench-backup bench-gateway bench-member bench-tpcc bench-slots bench-tail report versions test-unit test-changed test test-long test-generated test-release test-versions test-clients test-pools test-applications lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
 
 help: ## list the targets
 	@awk -F ':.* ## ' '/^[a-z-]+:.* ## / { printf "%-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -109,6 +109,12 @@ bench-member: setup build ## gateway members beside PgBouncer
 # A backlog, ten consumers and the first copy of 1 GB, beside the replication slots of a plain server.
 bench-slots: setup build ## the cluster's replication slots beside PostgreSQL's
 	go run ./test/bench -only '^slots$$'
+
+# Commits at a light load under BBR and cubic, and a SELECT beside slow flushes of the log; about 9 minutes. SHORT=1: in one, under BBR only.
+bench-tail: setup build ## the slowest commits between distant regions, and reads beside a slow disk; needs root
+	deploy/setup.sh pgbouncer
+	deploy/setup.sh iproute2
+	go run ./test/bench -only '^(tail|flush)$$' $(BENCH)
 
 # With one warehouse, with and without early commits; about 8 minutes, SHORT=1: in four.
 bench-tpcc: setup build ## TPC-C beside quorum commit, and its consistency in every region

@@ -22,12 +22,13 @@ const (
 	pgbenchClients  = "clients"
 	leaderServer    = "leader's server"
 	leaderSidecar   = "leader's sidecar"
+	leaderBouncer   = "PgBouncer"
 	followerServer  = "followers' servers"
 	followerSidecar = "followers' sidecars"
 	relays          = "relays"
 )
 
-var cpuParts = []string{pgbenchClients, leaderServer, leaderSidecar, followerServer, followerSidecar, relays}
+var cpuParts = []string{pgbenchClients, leaderServer, leaderSidecar, leaderBouncer, followerServer, followerSidecar, relays}
 
 // perCommit says how much each part has used for a commit.
 func (c cpu) perCommit(commits int) string {

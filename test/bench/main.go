@@ -49,7 +49,7 @@ type plan struct {
 	migrationRows, jobRows                          int
 
 	latencyTurns, loadTurns, trafficTurns, fenceTurns schedule
-	hotTurns, earlyTurns                              schedule
+	hotTurns, earlyTurns, pacedTurns                  schedule
 }
 
 func planOf(short bool) plan {
@@ -58,14 +58,14 @@ func planOf(short bool) plan {
 			kills: 3, manyDatabases: 8, transfers: 8, availabilityLasts: 15 * time.Second, repairMegabytes: []int{100}, repairRounds: 1, seedScale: 13, seedRounds: 1, fenceScale: 5, memoryScale: 20,
 			probeFlushes: 100, probeRoundTrips: 20, scalingClients: []int{1, 8, 64}, backlogTransactions: 80_000, backlogRows: 500_000, backlogRounds: 1, migrationRows: 300_000, jobRows: 150_000,
 			latencyTurns: schedule{time.Second / 2, time.Second, 3}, loadTurns: schedule{time.Second, time.Second, 4},
-			hotTurns: schedule{hotWarmUp, 1500 * time.Millisecond, 2}, earlyTurns: schedule{time.Second / 2, time.Second, 1},
+			hotTurns: schedule{hotWarmUp, 1500 * time.Millisecond, 2}, earlyTurns: schedule{time.Second / 2, time.Second, 1}, pacedTurns: schedule{time.Second, 5 * time.Second, 1},
 			trafficTurns: schedule{time.Second / 2, 3 * time.Second, 1}, fenceTurns: schedule{time.Second / 2, 50 * time.Millisecond, 60}}
 	}
 	return plan{latencyRounds: 4, latencySeconds: 15, loadRounds: 4, loadSeconds: 10, scaleTPCB: 10, clientsTPCB: []int{1, 8, 32, 64},
 		kills: 10, manyDatabases: 16, transfers: 20, availabilityLasts: 15 * time.Second, repairMegabytes: []int{200, 2000}, repairRounds: 3, seedScale: 67, seedRounds: 3, fenceScale: 20, memoryScale: 100,
 		probeFlushes: 300, probeRoundTrips: 100, scalingClients: []int{1, 8, 32, 64}, backlogTransactions: 200_000, backlogRows: 1_000_000, backlogRounds: 3, migrationRows: 5_000_000, jobRows: 6_000_000,
 		latencyTurns: schedule{time.Second, 3 * time.Second, 16}, loadTurns: schedule{3 * time.Second, 2 * time.Second, 14},
-		hotTurns: schedule{hotWarmUp, 4 * time.Second, 6}, earlyTurns: schedule{time.Second, 3 * time.Second, 6},
+		hotTurns: schedule{hotWarmUp, 4 * time.Second, 6}, earlyTurns: schedule{time.Second, 3 * time.Second, 6}, pacedTurns: schedule{time.Second, 30 * time.Second, 3},
 		trafficTurns: schedule{time.Second, 10 * time.Second, 1}, fenceTurns: schedule{2 * time.Second, 50 * time.Millisecond, 600}}
 }
 
@@ -83,6 +83,10 @@ type bench struct {
 }
 
 func main() {
+	if len(os.Args) > 3 && os.Args[1] == withDelayedFlushes {
+		fmt.Fprintln(os.Stderr, "bench:", execWithDelayedFlushes(os.Args[2], os.Args[3:]))
+		os.Exit(1)
+	}
 	cputuning.CoarseTimers(false) // as in a sandbox, for the peers' relays
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -105,10 +109,12 @@ func run(ctx context.Context) (err error) {
 	if short {
 		usual = "^(local|wan|flexible|seed|fence|ddl)$"
 	}
-	only := flag.String("only", usual, "run the parts whose name matches; also cores, distant, logical, least, shards, manyshards, manyclients, memory, traffic, hot, tpcc, bulk, large, sequences, restore, tls, replay, orm, slowdisk, burst, sizing, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, manytables, databases, neighbours, near, network, transfer, availability, repair, backup, against, againstreplay")
+	only := flag.String("only", usual, "run the parts whose name matches; also cores, distant, logical, least, shards, manyshards, manyclients, memory, traffic, hot, tpcc, bulk, large, sequences, restore, tls, replay, orm, slowdisk, burst, sizing, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, manytables, databases, neighbours, near, network, tail, flush, transfer, availability, repair, backup, against, againstreplay")
 	kills := flag.Int("kills", 0, "how often the leader is killed; 0: as planned")
 	databases := flag.Int("databases", 0, "how many databases the cluster of part databases has; 0: as planned")
 	jobRows := flag.Int("job-rows", 0, "how many rows the bulk statements of part jobs write; 0: as planned")
+	rounds := flag.Int("rounds", 0, "how many turns each contender takes in parts tail and flush; 0: as planned")
+	turnSeconds := flag.Int("turn-seconds", 0, "how long such a turn lasts; 0: as planned")
 	bin := flag.String("bin", "bin", "directory of quorate and paxosctl")
 	verbose := flag.Bool("v", false, "tell what the sandbox does")
 	plot := flag.String("plot", "bin/availability.svg", "file to plot throughput over time into, of part availability")
@@ -126,10 +132,16 @@ func run(ctx context.Context) (err error) {
 	if *jobRows > 0 {
 		b.jobRows = *jobRows
 	}
+	if *rounds > 0 {
+		b.pacedTurns.rounds = *rounds
+	}
+	if *turnSeconds > 0 {
+		b.pacedTurns.turn = time.Duration(*turnSeconds) * time.Second
+	}
 	if b.only, err = regexp.Compile(*only); err != nil {
 		return fmt.Errorf("-only: %w", err)
 	}
-	if b.only.MatchString("network") {
+	if b.only.MatchString("network") || b.only.MatchString("tail") {
 		if err := packets.Isolate(); err != nil {
 			return err
 		}
@@ -208,6 +220,8 @@ func run(ctx context.Context) (err error) {
 		{"neighbours", b.neighbours},
 		{"near", b.near},
 		{"network", b.network},
+		{"tail", b.tail},
+		{"flush", b.flush},
 		{"transfer", b.transfer},
 		{"availability", b.availability},
 		{"repair", b.repair},

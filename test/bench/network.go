@@ -6,22 +6,15 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"net/netip"
-	"os"
-	"path/filepath"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/deploy/sandbox"
-	"quorate/test/eventually"
 	"quorate/test/packets"
 )
 
 var (
-	congestion = flag.String("network-congestion", "", "part network: only this algorithm of congestion control")
 	linkRounds = flag.Int("network-rounds", 0, "part network: the turns on each link; 0: as planned")
 	onlyLinks  = flag.String("network-links", "", "part network: only the links whose name has this text, such as loss or 20mbit")
 )
@@ -39,61 +32,16 @@ type linked struct {
 // network measures uploads and small commits on narrow and on lossy links, beside physical standbys with the same
 // algorithm of congestion control.
 func (b *bench) network(ctx context.Context) error {
-	algorithms := []string{"bbr", "cubic"}
-	switch {
-	case *congestion != "":
-		algorithms = []string{*congestion}
-	case b.short:
-		algorithms = algorithms[:1]
-	}
-	for _, algorithm := range algorithms {
-		if err := b.networkUnder(ctx, algorithm); err != nil {
-			return fmt.Errorf("%s: %w", algorithm, err)
-		}
-	}
-	return nil
+	return b.underEachAlgorithm(ctx, b.networkUnder)
 }
 
 func (b *bench) networkUnder(ctx context.Context, algorithm string) error {
-	var both [2]linked // Quorate, and its peer
-	for i := range both {
-		network, err := packets.New(1, "lock "+algorithm)
-		if err != nil {
-			return err
-		}
-		defer network.Close()
-		network.SpreadThree() // first, because the kernel remembers a connection's shortest round trip
-		both[i].network = network
-	}
-	dir := filepath.Join(b.dir, "network-"+algorithm)
-	o := quorateOptions(dir, sandbox.WANNone, 3)
-	o.Settings["peer_compression"] = "on" // as between machines
-	c, err := b.startQuorateAs(ctx, o)
+	pair, err := b.startLinkedPair(ctx, "network", algorithm)
 	if err != nil {
 		return err
 	}
-	defer c.stop()
-	d, err := sandbox.Load(dir)
-	if err == nil {
-		err = both[0].network.Join(d)
-	}
-	if err == nil {
-		err = eventually.Poll(ctx, time.Minute, eventually.Pause{Min: time.Second, Max: time.Second}, func(context.Context) error {
-			return both[0].network.Connects([]string{"r1", "r2", "r3"})
-		})
-	}
-	if err != nil {
-		return err
-	}
-	q, err := startQuorumCommit(ctx, dir, b.pgBin, sandbox.WANNone, 0, 3)
-	if err != nil {
-		return err
-	}
-	defer q.stop()
-	if err := errors.Join(c.leadFirst(ctx), q.join(ctx, both[1].network)); err != nil {
-		return err
-	}
-	both[0].dsn, both[0].settle, both[1].dsn, both[1].settle = c.dsn(), c.settle, q.dsn(), q.settle
+	defer pair.stop()
+	both := [2]linked{{pair.networks[0], pair.ours.dsn(), pair.ours.settle}, {pair.networks[1], pair.peer.dsn(), pair.peer.settle}}
 	for _, one := range both {
 		if err := exec1(ctx, one.dsn, insertTable+"; CREATE TABLE files (id bigserial PRIMARY KEY, body bytea); CREATE TABLE small (n int)"); err != nil {
 			return err
@@ -118,25 +66,6 @@ func (b *bench) networkUnder(ctx context.Context, algorithm string) error {
 		}
 	}
 	return nil
-}
-
-// join has the standbys connect through a network instead of their relays, and compresses their pages.
-func (q *quorumCommit) join(ctx context.Context, network *packets.Network) error {
-	file := filepath.Join(q.primary.DataDir(), "pg_hba.conf")
-	rules, err := os.ReadFile(file)
-	if err == nil { // the network gives each standby another address of loopback
-		err = os.WriteFile(file, append(rules, "\nhost replication all 127.0.0.0/8 trust\n"...), 0o600)
-	}
-	if err = errors.Join(err, exec1(ctx, q.dsn(), "ALTER SYSTEM SET wal_compression = on"), exec1(ctx, q.dsn(), "SELECT pg_reload_conf()")); err != nil {
-		return err
-	}
-	for i, r := range q.relays {
-		if err := network.Route("r"+strconv.Itoa(i+2), first, int(netip.MustParseAddrPort(r.Addr()).Port()), q.primary.Port); err != nil {
-			return err
-		}
-		r.Reset()
-	}
-	return q.awaitQuorum(ctx, len(q.relays))
 }
 
 // linkUse reports how much of a narrow link one large value uses, from the first megabyte on the link to the commit.
@@ -165,7 +94,7 @@ func (b *bench) onLink(ctx context.Context, both [2]linked, name string, link pa
 		rounds, seconds = 1, 4
 	}
 	rounds = cmp.Or(*linkRounds, rounds)
-	var uploads, pauses, rates, tails [2][]float64
+	var uploads, pauses, rates [2][]float64
 	for range rounds {
 		for i, one := range both {
 			one.network.Shape(link)
@@ -177,11 +106,6 @@ func (b *bench) onLink(ctx context.Context, both [2]linked, name string, link pa
 				return err
 			}
 			full, err := b.pgbench(ctx, one.dsn, insert, 48, seconds)
-			if err != nil {
-				return err
-			}
-			// The first transactions of the sessions would be more than a hundredth of all, and they fill the caches.
-			paced, err := b.pgbenchAfter(ctx, one.dsn, insert, 16, 1, seconds, "--rate", "100")
 			if err == nil {
 				err = one.settle(ctx)
 			}
@@ -189,9 +113,9 @@ func (b *bench) onLink(ctx context.Context, both [2]linked, name string, link pa
 				return err
 			}
 			uploads[i], pauses[i] = append(uploads[i], took.Seconds()), append(pauses[i], pause.Seconds())
-			rates[i], tails[i] = append(rates[i], full.perSecond), append(tails[i], millis(percentile(paced.latencies, 0.99)))
-			b.progress("%s, %s: upload %.1f s, pause %.1f s, %.0f tps, p99 %.0f ms, load average %s", name, []string{"quorate", "peer"}[i],
-				took.Seconds(), pause.Seconds(), full.perSecond, tails[i][len(tails[i])-1], loadAverage())
+			rates[i] = append(rates[i], full.perSecond)
+			b.progress("%s, %s: upload %.1f s, pause %.1f s, %.0f tps, load average %s", name, []string{"quorate", "peer"}[i],
+				took.Seconds(), pause.Seconds(), full.perSecond, loadAverage())
 		}
 	}
 	add := func(what string, v [2][]float64, target, unit string) {
@@ -201,7 +125,6 @@ func (b *bench) onLink(ctx context.Context, both [2]linked, name string, link pa
 	add("upload", uploads, withGrace(uploads[1]), "s")
 	add("pause", pauses, withGrace(pauses[1]), "s")
 	add("rate", rates, ">=0.95", "tps")
-	add("p99", tails, "<=1.15", "ms")
 	return nil
 }
 

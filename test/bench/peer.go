@@ -52,6 +52,7 @@ type quorumCommit struct {
 	standbys []*postgres.Server
 	relays   []*relay.Relay
 	spawn    *children
+	proxy    *bouncer // nil until behindBouncer
 }
 
 // startQuorumCommit creates and starts the servers. The standbys are behind relays with
@@ -143,8 +144,11 @@ func (q *quorumCommit) awaitQuorum(ctx context.Context, want int) error {
 }
 
 func (q *quorumCommit) name() string { return "PostgreSQL" }
-func (q *quorumCommit) is() string   { return quorumCommitIs }
 func (q *quorumCommit) dsn() string  { return q.primary.DSN(benchDatabase) + "?" + plainText }
+
+func (q *quorumCommit) is() string {
+	return fmt.Sprintf("PostgreSQL, ANY %d of %d physical standbys", (len(q.standbys)+1)/2, len(q.standbys))
+}
 
 // settle returns when every standby has replayed all there is.
 func (q *quorumCommit) settle(ctx context.Context) error {
@@ -183,6 +187,9 @@ func (q *quorumCommit) servers() []*postgres.Server {
 func (q *quorumCommit) stop() {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
+	if q.proxy != nil {
+		q.proxy.stop()
+	}
 	for _, s := range q.servers() {
 		if err := s.Stop(ctx, syscall.SIGQUIT); err != nil {
 			fmt.Fprintln(os.Stderr, "bench: stop postgres:", err)

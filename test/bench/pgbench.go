@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
@@ -37,8 +38,9 @@ const (
 	hotTPCB    = "hot_tpcb"    // tpcb with one branch
 	hotCounter = "hot_counter" // one statement that updates that branch
 
-	selects  = "select"  // one row by its key, of the tables of tpcb
-	connects = "connect" // the same, each in a session of its own
+	selects   = "select"  // one row by its key, of the tables of tpcb
+	connects  = "connect" // the same, each in a session of its own
+	selectOne = "one"     // no table at all
 
 	coldRows = "cold"     // four updates in a table that is larger than memory
 	checkout = "checkout" // the statements of an ORM
@@ -47,12 +49,16 @@ const (
 )
 
 var scripts = map[string]string{serial: serialScript, insert: insertScript, hotTPCB: hotTPCBScript, hotCounter: hotCounterScript, neverReconnects: keptScript,
-	coldRows: coldScript, checkout: checkoutScript}
+	coldRows: coldScript, checkout: checkoutScript, selectOne: "SELECT 1;\n"}
+
+// rateOption has pgbench begin so many transactions a second. Its log then has their schedule lag too.
+const rateOption = "--rate"
 
 // pgbenchRun is the result of one pgbench.
 type pgbenchRun struct {
 	perSecond float64 // transactions, from when every client had ended its first
 	latencies []time.Duration
+	lags      []time.Duration // the part of each latency that is schedule lag
 }
 
 var failedLine = regexp.MustCompile(`(?m)^number of failed transactions: ([0-9]+)`)
@@ -82,11 +88,12 @@ func (b *bench) pgbenchAfter(ctx context.Context, dsn, workload string, clients,
 
 // load is a pgbench that runs.
 type load struct {
-	name string
-	dir  string // of its script and logs
-	cmd  *exec.Cmd
-	out  bytes.Buffer
-	kill context.CancelFunc
+	name  string
+	dir   string // of its script and logs
+	paced bool   // it has rateOption
+	cmd   *exec.Cmd
+	out   bytes.Buffer
+	kill  context.CancelFunc
 }
 
 // startLoad starts a workload that ends by itself after some time. The caller must call wait.
@@ -99,7 +106,7 @@ func (b *bench) startLoad(ctx context.Context, dsn, workload string, clients int
 		"-T", strconv.Itoa(int(lasts.Seconds())), "-l", "--log-prefix", filepath.Join(dir, "log")}
 	args = append(args, options...)
 	switch workload {
-	case serial, insert, hotTPCB, hotCounter, neverReconnects, coldRows, checkout:
+	case serial, insert, hotTPCB, hotCounter, neverReconnects, coldRows, checkout, selectOne:
 		script := filepath.Join(dir, workload+".sql")
 		if err := os.WriteFile(script, []byte(scripts[workload]), 0o644); err != nil {
 			return nil, err
@@ -112,7 +119,7 @@ func (b *bench) startLoad(ctx context.Context, dsn, workload string, clients int
 	case connects:
 		args = append(args, "-S", "-C")
 	}
-	l := &load{name: fmt.Sprintf("pgbench %s, %d clients", workload, clients), dir: dir}
+	l := &load{name: fmt.Sprintf("pgbench %s, %d clients", workload, clients), dir: dir, paced: slices.Contains(options, rateOption)}
 	// A commit that is never acknowledged must not block the run forever.
 	ctx, l.kill = context.WithTimeout(ctx, lasts+time.Minute)
 	l.cmd = exec.CommandContext(ctx, filepath.Join(b.pgBin, "pgbench"), append(args, dsn)...)
@@ -159,7 +166,7 @@ func (l *load) transactions() ([]transaction, error) {
 	}
 	var all []transaction
 	for _, name := range logs {
-		more, err := readLog(name)
+		more, err := readLog(name, l.paced)
 		if err != nil {
 			return nil, err
 		}
@@ -172,6 +179,7 @@ func (l *load) transactions() ([]transaction, error) {
 type transaction struct {
 	client string
 	took   time.Duration
+	lag    time.Duration // the part of took before pgbench sent it
 	ended  time.Time
 }
 
@@ -199,7 +207,7 @@ func steady(all []transaction, clients int, warmUp time.Duration) (pgbenchRun, e
 	var r pgbenchRun
 	for _, t := range all {
 		if t.ended.After(from) {
-			r.latencies = append(r.latencies, t.took)
+			r.latencies, r.lags = append(r.latencies, t.took), append(r.lags, t.lag)
 		}
 	}
 	if len(first) < clients || len(r.latencies) == 0 {
@@ -209,9 +217,9 @@ func steady(all []transaction, clients int, warmUp time.Duration) (pgbenchRun, e
 	return r, nil
 }
 
-// readLog reads a log of transactions: client, number, duration in µs, script, and the
-// time of the end in seconds and µs.
-func readLog(name string) ([]transaction, error) {
+// readLog reads a log of transactions: client, number, duration in µs, script, the
+// time of the end in seconds and µs, and for a paced load the schedule lag in µs.
+func readLog(name string, paced bool) ([]transaction, error) {
 	f, err := os.Open(name)
 	if err != nil {
 		return nil, err
@@ -221,11 +229,15 @@ func readLog(name string) ([]transaction, error) {
 	lines := bufio.NewScanner(f)
 	for lines.Scan() {
 		var client string
-		var number, took, script, seconds, micros int64
-		if _, err := fmt.Sscan(lines.Text(), &client, &number, &took, &script, &seconds, &micros); err != nil {
+		var number, took, script, seconds, micros, lag int64
+		fields := []any{&client, &number, &took, &script, &seconds, &micros}
+		if paced {
+			fields = append(fields, &lag)
+		}
+		if _, err := fmt.Sscan(lines.Text(), fields...); err != nil {
 			return nil, fmt.Errorf("%s: line %q: %w", name, lines.Text(), err)
 		}
-		all = append(all, transaction{client, time.Duration(took) * time.Microsecond, time.Unix(seconds, micros*1000)})
+		all = append(all, transaction{client, time.Duration(took) * time.Microsecond, time.Duration(lag) * time.Microsecond, time.Unix(seconds, micros*1000)})
 	}
 	return all, lines.Err()
 }

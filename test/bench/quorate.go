@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,12 +45,17 @@ func quorateOptions(dir, wan string, regions int) sandbox.Options {
 	return o
 }
 
-func (b *bench) startQuorateAs(ctx context.Context, o sandbox.Options) (_ *quorateCluster, err error) {
+func (b *bench) startQuorateAs(ctx context.Context, o sandbox.Options) (*quorateCluster, error) {
+	return b.startQuorateAfter(ctx, o, func() error { return nil })
+}
+
+// startQuorateAfter calls prepare when the sandbox has its ports, and before any of its processes runs.
+func (b *bench) startQuorateAfter(ctx context.Context, o sandbox.Options, prepare func() error) (_ *quorateCluster, err error) {
 	off, none := false, ""
 	o.Feed, o.OTLP, o.Jaeger = &off, &none, &off
 	settings := serverSettings()
 	maps.Copy(settings, o.PostgresSettings)
-	o.QuorateBin, o.PostgresBin, o.PostgresSettings = filepath.Join(b.bin, "quorate"), b.pgBin, settings
+	o.QuorateBin, o.PostgresBin, o.PostgresSettings = cmp.Or(o.QuorateBin, filepath.Join(b.bin, "quorate")), b.pgBin, settings
 	dir := o.Dir
 	if b.verbose {
 		o.Progress = func(line string) { b.progress("%s", line) }
@@ -64,6 +70,9 @@ func (b *bench) startQuorateAs(ctx context.Context, o sandbox.Options) (_ *quora
 			c.stop()
 		}
 	}()
+	if err := prepare(); err != nil {
+		return nil, err
+	}
 	startCtx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
 	if err := s.Start(startCtx); err != nil {

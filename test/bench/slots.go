@@ -243,7 +243,7 @@ func (b *bench) costWith(ctx context.Context, p publisher, consumers int) (float
 		return 0, errors.Join(err, context.Cause(reading))
 	}
 	before := p.cpu(ctx)
-	l, err := b.startLoad(ctx, p.writer, insert, 4, time.Duration(b.loadSeconds)*time.Second, "-R", strconv.Itoa(slotCommitsPerSecond))
+	l, err := b.startLoad(ctx, p.writer, insert, 4, time.Duration(b.loadSeconds)*time.Second, rateOption, strconv.Itoa(slotCommitsPerSecond))
 	if err != nil {
 		return 0, err
 	}

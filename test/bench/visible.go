@@ -80,7 +80,7 @@ func (b *bench) visibleUnder(ctx context.Context, ways [2]probePath, name string
 			seconds := 2 * b.latencySeconds
 			loaded := make(chan error, 1)
 			go func() {
-				_, err := b.pgbenchAfter(ctx, way.write, insert, visibleClients, 0, seconds+1, "-R", strconv.Itoa(int(rate)))
+				_, err := b.pgbenchAfter(ctx, way.write, insert, visibleClients, 0, seconds+1, rateOption, strconv.Itoa(int(rate)))
 				loaded <- err
 			}()
 			sleep(ctx, time.Second)
