@@ -26,7 +26,11 @@ const (
 	ruleSees     = "the sidecar sees its server"
 	ruleDatabase = "the defaults are those of a database"
 	ruleWired    = "every port and path leads somewhere"
+	ruleAdmits   = "only a first installation turns on enforce_pg_hba"
 )
+
+// enforcing is the line of region.yaml that ruleAdmits is about.
+const enforcing = "enforce_pg_hba: true"
 
 // The names of the hooks.
 const (
@@ -60,7 +64,14 @@ func (h helm) violations(v values) ([]string, error) {
 			return nil, err
 		}
 		if i == 0 {
-			again, err := h.render(v, name, "--is-upgrade")
+			// helm template finds no installed region, so this is an upgrade of one without enforce_pg_hba. TestAPIServer has the other case.
+			upgraded, err := h.render(v, name, "--is-upgrade")
+			if err != nil {
+				return nil, err
+			}
+			j.require(strings.Contains(r.text, enforcing), ruleAdmits, "a first installation does not enforce it")
+			j.require(!strings.Contains(upgraded.text, enforcing), ruleAdmits, "an upgrade turns it on")
+			again, err := h.render(v, name, "--is-upgrade", "--set=config.enforce_pg_hba=true")
 			if err != nil {
 				return nil, err
 			}

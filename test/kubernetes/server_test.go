@@ -71,7 +71,12 @@ func (s *server) drawnUpgrades(t *testing.T) {
 func (s *server) whatCannotChange(t *testing.T) {
 	n := s.namespace(t)
 	must(t, n.helm("install", three(), "r1", "--no-hooks"))
-	kept, before := n.admitted(three(), "r1"), n.versions()
+	kept := n.admitted(three(), "r1")
+	must(t, n.helm("upgrade", three(), "r1", "--no-hooks"))
+	if file := n.list("v1", "configmaps")["quorate"].Data["region.yaml"]; !strings.Contains(file, enforcing) {
+		t.Errorf("an upgrade with the same values has turned enforce_pg_hba off:\n%s", file)
+	}
+	before := n.versions()
 	postgres := func(v values) values { return with(values{"postgres": v}) }
 	for _, tc := range []struct {
 		values       values
