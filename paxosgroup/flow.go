@@ -19,9 +19,12 @@ import (
 //     about the link. A sample below the estimate counts only if the answer was
 //     late and more than the floor was under way: there was a queue then, and the
 //     rate is that of the link.
-//   - A fall of the rate shows only when answers come. Until then nothing is sent
-//     behind what is overdue, as answers have been taking of late; and a rate that
+//   - A fall of the rate shows only when answers come. While one is overdue, as
+//     answers have been taking of late, the window shrinks to its floor; and a rate that
 //     turns out to be much lower takes the place of all that was measured before.
+//
+// The floor is too little to fill a link. So it stays open for small commits, which
+// would otherwise pay a second round trip for each slow flush of a follower.
 //
 // Large entries need more room. One of them takes longer to send than a round trip on a narrow link, and is
 // answered only when all of it has arrived. With a window of two round trips they would go one at a time, the link
@@ -55,7 +58,7 @@ type flow struct {
 	roundTrip      lowest
 	lastRoundTrip  time.Duration
 	response       response
-	cleanAt        Instant // last time that a round trip was measured with nothing else under way
+	cleanAt        Instant // last time that a round trip was measured without a queue
 }
 
 // sentAccept is an Accept in flight. The follower echoes its stamp.
@@ -153,6 +156,11 @@ func (f *flow) waits(now Instant) time.Duration {
 	return now.Sub(f.flights[0].stamp)
 }
 
+// isOverdue reports whether the oldest Accept in flight should have been answered by now.
+func (f *flow) isOverdue(now Instant) bool {
+	return f.large == 0 && f.waits(now) > f.response.overdue()
+}
+
 // begin starts a leadership whose first slot is next. What is known about the link is
 // kept.
 func (f *flow) begin(next Slot) {
@@ -190,13 +198,11 @@ func (r *Replica) room(p *peer) (slots, bytes int) {
 	if f.large > 0 {
 		return slots - f.slots, bytes - f.bytes
 	}
-	if f.waits(r.now) > f.response.overdue() {
-		return 0, 0
-	}
-	// Now and then what is under way is let run out, to see the round trip
-	// without it; not to all at the same time.
-	if f.limited && r.now > f.cleanAt.Add(flowRoundTripPeriod+time.Duration(p.id%8)*time.Second) {
-		return 0, 0
+	// Now and then a full link's queue is let run out, to see the round trip
+	// without it; not to all followers at the same time.
+	drains := f.limited && r.now > f.cleanAt.Add(flowRoundTripPeriod+time.Duration(p.id%8)*time.Second)
+	if drains || f.isOverdue(r.now) {
+		slots, bytes = min(slots, flowFloorSlots), min(bytes, flowFloorBytes)
 	}
 	return slots - f.slots, bytes - f.bytes
 }
@@ -248,7 +254,7 @@ func (f *flow) measure(now Instant, last sentAccept) {
 	took := now.Sub(last.stamp)
 	f.lastRoundTrip = took
 	f.response.add(took)
-	if last.behindIt == last.bytes {
+	if last.behindIt == last.bytes || last.behindIt <= flowFloorBytes {
 		f.cleanAt = now
 		f.roundTrip.add(now, took, flowRoundTripPeriod)
 	} else if r := f.roundTrip.get(); r == 0 || took < r {

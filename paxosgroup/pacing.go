@@ -121,8 +121,8 @@ func (r *Replica) heldUntil() (first Instant) {
 }
 
 // nearestQuorum returns the fewest members that make a phase-2 quorum with this replica, by
-// how long they take to answer at present, among those that can be sent anything. Without such
-// a quorum it is everybody.
+// how long they take to answer at present, among those that can be sent anything and owe no answer.
+// Without such a quorum it is everybody.
 func (r *Replica) nearestQuorum() uint64 {
 	l := &r.lead
 	if l.change != nil || l.transfer != nil || r.self < 0 {
@@ -138,7 +138,7 @@ func (r *Replica) nearestQuorum() uint64 {
 	for at, p := range r.peers {
 		usual := p.flow.response.usual
 		x := near{at, 1 << p.index, usual, max(usual, p.flow.waits(r.now))}
-		if slots, bytes := r.room(p); x.takes == 0 || slots <= 0 || bytes <= 0 || r.voters&x.bit == 0 {
+		if slots, bytes := r.room(p); x.takes == 0 || slots <= 0 || bytes <= 0 || p.flow.isOverdue(r.now) || r.voters&x.bit == 0 {
 			continue
 		}
 		if l.nearest&x.bit == 0 {

@@ -14,6 +14,7 @@ type places struct {
 	away    map[ReplicaID]time.Duration // round trips from replica 1
 	silent  ReplicaID                   // gets nothing
 	flights []flight
+	flushed Instant // followers answer no Accept before this
 
 	accepts  map[ReplicaID]int // with entries, by receiver
 	fetches  int
@@ -68,8 +69,12 @@ func (w *places) settle(r *Replica) {
 			if m.Kind == MsgFetch {
 				w.fetches++
 			}
+			leaves := w.now
+			if m.Kind == MsgAccepted {
+				leaves = max(leaves, w.flushed)
+			}
 			if m.To != w.silent {
-				w.flights = append(w.flights, flight{w.now.Add(max(w.away[m.From], w.away[m.To]) / 2), m})
+				w.flights = append(w.flights, flight{leaves.Add(max(w.away[m.From], w.away[m.To]) / 2), m})
 			}
 		}
 		r.Persisted(w.now, rd.Seq)
@@ -225,5 +230,35 @@ func TestSparseEntriesAreNotHeldOnceChosen(t *testing.T) {
 		if proposed := w.rs[0].lead.next - 1; r.chosen != proposed {
 			t.Errorf("replica %d knows of slot %d, want %d", r.cfg.ID, r.chosen, proposed)
 		}
+	}
+}
+
+// A slow flush makes the followers' answers overdue. What is proposed meanwhile arrives after the flush, and must not wait for it.
+func TestASlowFlushDelaysOnlyItsOwnEntries(t *testing.T) {
+	w := newPlaces(t, 60, 80)
+	w.load(time.Second, 10*time.Millisecond)
+	w.flushed = w.now.Add(70 * time.Millisecond)
+	w.load(40*time.Millisecond, 10*time.Millisecond)
+	delayed := len(w.took) + int(w.rs[0].lead.next-1-w.rs[0].chosen)
+	w.load(time.Second, 10*time.Millisecond)
+	if w.longest() < 90*time.Millisecond {
+		t.Fatalf("the flush has delayed no entry: the slowest took %v", w.longest())
+	}
+	if w.took = w.took[delayed:]; w.longest() > 60*time.Millisecond+trailDelay {
+		t.Errorf("a later entry was chosen after %v, want the round trip of 60ms", w.longest())
+	}
+}
+
+// A link stays known as narrow after an upload. Small entries make no queue there, so none is drained.
+func TestSmallEntriesAreNotHeldOnANarrowLink(t *testing.T) {
+	w := newPlaces(t, 60, 80)
+	w.pass(time.Second)
+	w.forget()
+	for _, p := range w.rs[0].peers {
+		p.flow.limited = true
+	}
+	w.load(25*time.Second, 10*time.Millisecond)
+	if got := w.longest(); got != 60*time.Millisecond {
+		t.Errorf("the slowest of %d entries was chosen after %v, want the round trip of 60ms", len(w.took), got)
 	}
 }
