@@ -37,6 +37,7 @@ type decoder struct {
 	attempts         *atomic.Uint64    // has that of the last transaction in fragments or pieces
 	handed           entry.LSN         // everything up to here was passed to the Handler
 	proposed         entry.LSN         // the end of the last commit passed to Handler.Entry
+	proposals        uint64            // the number of such commits
 	authentic        func(xid uint64, content []byte) bool
 	tagsAllowed      func() bool // nil: they are
 	unawaited        func()
@@ -464,6 +465,7 @@ func (d *decoder) commit(ctx context.Context, end entry.LSN) error {
 		d.unawaited() // only now: the message may have come before Handler.Begin
 	}
 	d.proposed = end
+	d.proposals++
 	d.holdups.commit(h, tx.fragments > 0)
 	if tx.fragments == 0 {
 		return d.handler.Entry(ctx, entry.Payload{Type: entry.TypeTransaction, Header: h, Body: d.builder.Body()})

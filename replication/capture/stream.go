@@ -310,7 +310,7 @@ func (s *Stream) readAll(ctx context.Context) error {
 				time.Sleep(relaxedRead)
 			}
 		case !s.decoder.tx.open:
-			s.rounds.gather(ctx, s.decoder.proposed)
+			s.rounds.gather(ctx, s.decoder.proposed, s.decoder.proposals)
 		}
 		return refused
 	}
@@ -371,9 +371,8 @@ func (s *Stream) receive(ctx context.Context, data []byte) error {
 }
 
 const (
-	confirmPace = 200 * time.Microsecond // minimum time between two confirmations
-	relaxedPace = 10 * time.Millisecond  // the same of a relaxed stream
-	relaxedRead = 5 * time.Millisecond   // how long a relaxed stream gathers before it is read
+	relaxedPace = 10 * time.Millisecond // the least time between two confirmations of a relaxed stream
+	relaxedRead = 5 * time.Millisecond  // how long a relaxed stream gathers before it is read
 )
 
 // write sends confirmations: a new one at once, and the last one again when the server
@@ -406,13 +405,8 @@ func (s *Stream) write(ctx context.Context) error {
 				ask = silence > s.cfg.ReceiveTimeout/2
 			}
 		}
-		// Under load there are more confirmations than is good for the server, which
-		// wakes up for each, so those of a short interval are combined.
-		pace := confirmPace
-		if s.relaxed.Load() {
-			pace = relaxedPace
-		}
-		if wait := pace - time.Since(last); wait > 0 && !due {
+		// The server wakes up for each confirmation, so they are combined where no COMMIT waits for them.
+		if wait := relaxedPace - time.Since(last); wait > 0 && !due && s.relaxed.Load() {
 			time.Sleep(wait)
 		}
 		due = s.reply.Swap(false) || due
