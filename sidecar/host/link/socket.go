@@ -44,6 +44,7 @@ func (l listener) Accept() (net.Conn, error) {
 	}
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		tune(tcp, 0) // the server's pings find a silent caller
+		conn = restarting(tcp)
 	}
 	return &acceptedConn{Conn: conn, opened: time.Now()}, nil
 }

@@ -19,7 +19,7 @@ type link struct {
 
 // conn is a connection whose counters go into those of its link.
 type conn struct {
-	*net.TCPConn
+	*restartingConn
 	dialer *Dialer
 	link   *link
 	use    Use
@@ -40,7 +40,7 @@ func (d *Dialer) watch(address string, tcp *net.TCPConn, use Use) *conn {
 		}
 		d.links[address] = l
 	}
-	c := &conn{TCPConn: tcp, dialer: d, link: l, use: use, opened: time.Now()}
+	c := &conn{restartingConn: restarting(tcp), dialer: d, link: l, use: use, opened: time.Now()}
 	control(tcp, func(fd int) { l.algorithm, _ = unix.GetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_CONGESTION) })
 	l.conns[c] = struct{}{}
 	return c
