@@ -27,6 +27,8 @@ type Config struct {
 	// RetryInterval is the interval at which a log without room checks for room. 0
 	// means 1 s.
 	RetryInterval time.Duration
+	// NoteFlush, unless it is nil, is told how long each flush of records has taken.
+	NoteFlush func(took time.Duration)
 	// Manual runs the log without goroutines: its owner calls Flush. Then the log is
 	// deterministic if FS is.
 	Manual bool

@@ -244,6 +244,9 @@ func (l *Log) writeAhead(s *segment, end int64, batch uint64) error {
 var zeros [aheadBytes]byte
 
 func (l *Log) sync(s *segment) error {
+	if note := l.cfg.NoteFlush; note != nil {
+		defer func(began time.Time) { note(time.Since(began)) }(time.Now())
+	}
 	if err := s.file.Datasync(); err != nil {
 		return fmt.Errorf("flush segment %d: %w", s.sequence, err)
 	}

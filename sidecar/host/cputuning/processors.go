@@ -3,7 +3,8 @@
 //
 // The steps of a commit follow each other, so more processors gain it nothing. They
 // spread its goroutines over threads that have to wake each other, which takes time and
-// leaves less of the machine to PostgreSQL. Work on a backlog overlaps.
+// leaves less of the machine to PostgreSQL. Work on a backlog overlaps. While the log's
+// flushes are slow there are at least two processors: see NoteFlush.
 //
 // If the environment variable GOMAXPROCS is set, its number holds throughout.
 //
@@ -52,6 +53,9 @@ func set() {
 	want := all
 	if holders == 0 {
 		want = (all + 1) / 2
+	}
+	if flushes.areSlow {
+		want = max(want, 2)
 	}
 	if all != 0 && runtime.GOMAXPROCS(0) != want {
 		runtime.GOMAXPROCS(want)

@@ -12,6 +12,7 @@ import (
 	"quorate/paxosgroup/runner"
 	"quorate/paxosgroup/slotlog"
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/cputuning"
 )
 
 // MainGroup is the group of the shard main, without which a sidecar cannot run.
@@ -35,7 +36,7 @@ type Log interface {
 // Open opens the log. If the log has several directories and one is lost, that is an
 // error only if it holds this sidecar's group.
 func Open(cfg *config.Config, log *slog.Logger) (Log, map[paxosgroup.GroupID]paxosgroup.Restored, error) {
-	c := slotlog.Config{Dir: cfg.Log.Dir, SegmentBytes: int64(cfg.Log.SegmentBytes), Logger: log}
+	c := slotlog.Config{Dir: cfg.Log.Dir, SegmentBytes: int64(cfg.Log.SegmentBytes), Logger: log, NoteFlush: cputuning.NoteFlush}
 	if len(cfg.Log.Dirs) == 0 {
 		one, restored, err := slotlog.Open(c)
 		if err != nil {
