@@ -15,15 +15,15 @@ import (
 // within watchInterval that there is another one.
 const guardEvery = 10 * time.Second
 
-// guardSkippedMax is how long the looks are skipped while all is well and the WAL shows no change. Each costs
-// the server a new process for every database.
-const guardSkippedMax = time.Minute
+// guardSkippedMax is how long the looks are skipped while all is well and the WAL shows no change of any database's
+// catalogs. Each costs the server a new process for every database. The look after this time is a minute after the last.
+const guardSkippedMax = time.Minute - guardEvery/2
 
 // guardOtherDatabases keeps tables out of the server's other databases. What it finds there never ends the
 // session: the region goes on, and HEALTH tells. See docs/decisions/roles-and-databases.md#0043.
 func (c *connection) guardOtherDatabases(ctx context.Context) error {
 	looking := pgserver.PeriodicCheck{What: "guard the other databases", Log: c.log}
-	due := c.server.Gauge.DueWithin(guardSkippedMax)
+	due := c.server.Catalogs.DueWithin(guardSkippedMax)
 	for templates := true; ; {
 		found, err := c.databases.Guard(ctx, templates)
 		if ctx.Err() != nil {
