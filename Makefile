@@ -72,8 +72,9 @@ cost: versions build ## the work of a commit, a schema change, a migration and a
 	deploy/setup.sh valgrind
 	go run ./test/cost
 
-# What the README and docs/internals/benchmarks.md claim, beside PostgreSQL's own; SHORT=1: in four minutes.
+# What the README and docs/internals/benchmarks.md claim, beside PostgreSQL's own; SHORT=1: only commits, in four minutes.
 bench: setup build ## the figures of docs/internals/benchmarks.md
+	deploy/setup.sh pgbouncer
 	go run ./test/bench
 
 # A leader killed 50 times, also under 100 clients beside PgBouncer; leadership handed over, throughput meanwhile as a plot, the repair of a divergent
@@ -97,8 +98,9 @@ bench-backup: setup build ## backups and restores beside pgBackRest
 	deploy/setup.sh pgbackrest
 	go run ./test/bench -only '^backup$$' $(BENCH)
 
-# What the way through the gateway costs, beside a direct connection and PgBouncer (apt-get install pgbouncer).
+# What the way through the gateway costs, beside a direct connection and PgBouncer.
 bench-gateway: setup build ## the gateway beside a direct connection and PgBouncer
+	deploy/setup.sh pgbouncer
 	go run ./test/bench -only '^gateway$$'
 
 # What the clients of a gateway member get, beside PgBouncer, and what such members cost the others.
@@ -116,8 +118,9 @@ bench-tail: setup build ## the slowest commits between distant regions, and read
 	deploy/setup.sh iproute2
 	go run ./test/bench -only '^(tail|flush)$$' $(BENCH)
 
-# With one warehouse, with and without early commits; about 8 minutes, SHORT=1: in four.
+# With one warehouse, with and without early commits; about 10 minutes, SHORT=1: in four.
 bench-tpcc: setup build ## TPC-C beside quorum commit, and its consistency in every region
+	deploy/setup.sh pgbouncer
 	go -C test/tpcc build -o ../../bin/go-tpc github.com/pingcap/go-tpc/cmd/go-tpc
 	go run ./test/bench -only '^tpcc$$'
 

@@ -25,7 +25,7 @@ func (q *quorumCommit) behindBouncer(ctx context.Context) (_ behindBouncer, err 
 		q.proxy, err = startBouncer(ctx, filepath.Join(filepath.Dir(q.primary.Dir), "pgbouncer"), cmp.Or(q.primary.SocketDir(), "127.0.0.1"),
 			strconv.Itoa(q.primary.Port), bouncerUser, password, "pool_mode = session")
 		if err != nil {
-			return behindBouncer{}, fmt.Errorf("start PgBouncer (deploy/setup.sh pgbouncer installs it): %w", err)
+			return behindBouncer{}, fmt.Errorf("start PgBouncer: %w", cmp.Or(needBouncer(), err))
 		}
 	}
 	return behindBouncer{q}, nil
@@ -39,4 +39,52 @@ func (p behindBouncer) processes(ctx context.Context) processes {
 	all := p.quorumCommit.processes(ctx)
 	all[leaderBouncer] = []int{p.proxy.cmd.Process.Pid}
 	return all
+}
+
+// threeWays are the results of Quorate's gateway, and of its peer with and without PgBouncer.
+type threeWays struct {
+	peer                     behindBouncer
+	gateway, bouncer, direct result
+}
+
+// turnsOfThree lets Quorate's gateway take turns with its peer, behind PgBouncer and without it.
+func (b *bench) turnsOfThree(ctx context.Context, gateway contender, peer behindBouncer, workload string, clients int, s schedule) (threeWays, error) {
+	groups := [][]contender{{gateway, peer, peer.quorumCommit}}
+	if workload != serial && workload != insert {
+		// Clients keep their locks and their transactions between turns, which would hold up the other clients of the same server.
+		groups = [][]contender{{gateway, peer}, {peer.quorumCommit}}
+	}
+	var all []result
+	for _, group := range groups {
+		results, err := b.turns(ctx, group, workload, clients, s)
+		if err != nil {
+			return threeWays{}, err
+		}
+		all = append(all, results...)
+	}
+	return threeWays{peer, all[0], all[1], all[2]}, nil
+}
+
+// figures returns a figure beside the direct peer, and the same beside PgBouncer.
+func (t threeWays) figures(name, target, unit string, value func(result) float64) []figure {
+	ours := value(t.gateway)
+	return []figure{
+		{name: name, quorate: ours, peer: value(t.direct), target: target, unit: unit, peerIs: t.peer.quorumCommit.is()},
+		{name: name + bouncerSuffix, quorate: ours, peer: value(t.bouncer), target: target, unit: unit, peerIs: t.peer.is()},
+	}
+}
+
+// rates is figures for a rate.
+func (t threeWays) rates(name, target, unit string) []figure {
+	bouncer := t.gateway.beside(t.bouncer, name+bouncerSuffix, target, t.peer.is())
+	direct := t.gateway.beside(t.direct, name, target, t.peer.quorumCommit.is())
+	direct.unit, bouncer.unit = unit, unit
+	return []figure{direct, bouncer}
+}
+
+// note puts what each contender did into a report.
+func (t threeWays) note(r *report, what string) {
+	r.note("%s, gateway: %s", what, t.gateway)
+	r.note("%s, %s: %s; %s", what, t.peer.name(), t.bouncer, t.gateway.spread(t.bouncer))
+	r.note("%s, %s: %s; %s", what, t.peer.quorumCommit.name(), t.direct, t.gateway.spread(t.direct))
 }

@@ -2,10 +2,10 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"time"
 
 	"quorate/deploy/sandbox"
@@ -35,7 +35,7 @@ func (b *bench) commits(ctx context.Context, wan string) error {
 	if err := b.idle(ctx, place, both); err != nil {
 		return err
 	}
-	if err := b.asApplications(ctx, place, ours, peer, limit); err != nil {
+	if err := b.asApplications(ctx, place, ours, peer); err != nil {
 		return err
 	}
 	if wan == sandbox.WANGlobal {
@@ -71,26 +71,35 @@ func (b *bench) commits(ctx context.Context, wan string) error {
 
 // asApplications measures the way that the README recommends: through the gateway, with a serial key and
 // default settings. The figures of direct connections follow it.
-func (b *bench) asApplications(ctx context.Context, place string, ours *quorateCluster, peer contender, limit time.Duration) error {
+func (b *bench) asApplications(ctx context.Context, place string, ours *quorateCluster, servers *quorumCommit) error {
 	address, err := ours.gatewayIn(ours.leads, "gateway", plainText)
 	if err != nil {
 		return err
 	}
-	both := []contender{viaGateway{ours, address}, peer}
-	for _, c := range both {
-		if err := exec1(ctx, c.dsn(), serialTable); err != nil {
-			return err
-		}
+	gateway := viaGateway{ours, address}
+	peer, err := servers.behindBouncer(ctx)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(exec1(ctx, gateway.dsn(), serialTable), exec1(ctx, peer.dsn(), serialTable)); err != nil {
+		return err
 	}
 	if place == places[sandbox.WANGlobal] {
-		if err := b.latency(ctx, place, both, serial, limit); err != nil {
+		t, err := b.turnsOfThree(ctx, gateway, peer, serial, 1, b.latencyTurns)
+		if err != nil {
 			return err
 		}
+		name := fmt.Sprintf("commit_%s_%s", serial, place)
+		b.reportLatency(name, "", t.gateway, t.direct, servers.is())
+		b.reportLatency(name, bouncerSuffix, t.gateway, t.bouncer, peer.is())
 	}
 	for _, clients := range b.scalingClients {
-		if err := b.throughput(ctx, place, both, serial, clients); err != nil {
+		t, err := b.turnsOfThree(ctx, gateway, peer, serial, clients, b.loadTurns)
+		if err != nil {
 			return err
 		}
+		t.note(&b.report, fmt.Sprintf("%s, %s, %d clients", place, serial, clients))
+		b.report.add(t.rates(throughputName(place, serial, clients), throughputTarget(place, serial, clients), "tps")...)
 	}
 	return nil
 }
@@ -173,16 +182,19 @@ func (b *bench) latency(ctx context.Context, place string, both []contender, wor
 	if err != nil {
 		return err
 	}
-	p50, peer50 := results[0].p(0.5), results[1].p(0.5)
-	p99, peer99 := results[0].p(0.99), results[1].p(0.99)
 	name := fmt.Sprintf("commit_%s_%s", workload, place)
-	b.report.add(figure{name: name + "_p50", quorate: p50, peer: peer50, target: "<=1.05", unit: "ms", peerIs: quorumCommitIs})
-	b.report.add(figure{name: name + "_p50_less_1ms", quorate: p50 - 1, peer: peer50, target: "<=1", unit: "ms", peerIs: quorumCommitIs + "; p50 less the 1 ms allowed"})
-	b.report.add(figure{name: name + "_p99", quorate: p99, peer: peer99, target: "<=1.1", unit: "ms", peerIs: quorumCommitIs})
+	b.reportLatency(name, "", results[0], results[1], quorumCommitIs)
 	if workload == insert {
-		b.report.add(figure{name: name + "_p50_limit", quorate: p50, peer: millis(limit), unit: "ms", peerIs: "flush, measured round trip to the second nearest, flush"})
+		b.report.add(figure{name: name + "_p50_limit", quorate: results[0].p(0.5), peer: millis(limit), unit: "ms", peerIs: "flush, measured round trip to the second nearest, flush"})
 	}
 	return nil
+}
+
+func (b *bench) reportLatency(name, suffix string, ours, peer result, peerIs string) {
+	b.report.add(
+		figure{name: name + "_p50" + suffix, quorate: ours.p(0.5), peer: peer.p(0.5), target: "<=1.05", unit: "ms", peerIs: peerIs},
+		figure{name: name + "_p50_less_1ms" + suffix, quorate: ours.p(0.5) - 1, peer: peer.p(0.5), target: "<=1", unit: "ms", peerIs: peerIs + "; p50 less the 1 ms allowed"},
+		figure{name: name + "_p99" + suffix, quorate: ours.p(0.99), peer: peer.p(0.99), target: "<=1.1", unit: "ms", peerIs: peerIs})
 }
 
 // traffic measures the bytes that a commit sends between regions, in all together.
@@ -219,6 +231,10 @@ var throughputTargets = map[string]string{"wan": ">=0.95", "distant": ">=0.95", 
 // serialTargets are those of the workload serial without delays, by the number of clients.
 var serialTargets = map[int]string{1: ">=0.65", 8: ">=0.55", 64: ">=0.4"}
 
+func throughputName(place, workload string, clients int) string {
+	return fmt.Sprintf("throughput_%s_%s_%d", workload, place, clients)
+}
+
 func throughputTarget(place, workload string, clients int) string {
 	local := place == places[sandbox.WANNone]
 	switch {
@@ -248,9 +264,8 @@ func (b *bench) throughput(ctx context.Context, place string, all []contender, w
 			b.report.note("%s", told)
 			break
 		}
-		ratios := slices.Sorted(slices.Values(r.ratios(results[last])))
-		b.report.note("%s; ratio in half of the rounds %.2f to %.2f", told, ratios[len(ratios)/4], ratios[len(ratios)-1-len(ratios)/4])
-		name, target := fmt.Sprintf("throughput_%s_%s_%d", workload, place, clients), throughputTarget(place, workload, clients)
+		b.report.note("%s; %s", told, r.spread(results[last]))
+		name, target := throughputName(place, workload, clients), throughputTarget(place, workload, clients)
 		if i > 0 {
 			name, target = name+"_"+all[i].name(), ""
 		}

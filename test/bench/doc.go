@@ -15,6 +15,8 @@
 //   - Contenders take short turns (A B A B …) on servers with the same settings, under the
 //     load of the same pgbench with prepared statements. If there is a delay, they use
 //     the same relays, and the delay is measured too.
+//   - Where Quorate's clients go through its gateway, the peer is measured twice: directly,
+//     and behind PgBouncer in the figure whose name ends with _pgbouncer.
 //   - A turn begins when every replica of both contenders has applied everything that
 //     earlier turns wrote.
 //   - A figure uses everything that its turns measured: the latencies of all turns

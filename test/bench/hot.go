@@ -4,6 +4,7 @@ import (
 	"context"
 	_ "embed"
 	"errors"
+	"fmt"
 	"net/url"
 	"path/filepath"
 	"sync"
@@ -66,7 +67,11 @@ func (b *bench) hotAlone(ctx context.Context) error {
 }
 
 // hot measures early commits on rows that every transaction updates, and what they cost readers.
-func (b *bench) hot(ctx context.Context, ours *quorateCluster, peer contender) (err error) {
+func (b *bench) hot(ctx context.Context, ours *quorateCluster, servers *quorumCommit) (err error) {
+	peer, err := servers.behindBouncer(ctx)
+	if err != nil {
+		return err
+	}
 	early := viaGateway{quorateCluster: ours}
 	if early.address, err = ours.gatewayDSN("gateway", "quorate.commit=early"); err != nil {
 		return err
@@ -76,25 +81,22 @@ func (b *bench) hot(ctx context.Context, ours *quorateCluster, peer contender) (
 		return err
 	}
 	defer func() { err = errors.Join(err, stop()) }()
-	both := []contender{early, peer}
 	for _, one := range []struct {
 		workload, target string
 		clients          int
 	}{{hotTPCB, ">=10", 32}, {hotCounter, ">=30", 64}} {
-		results, err := b.turns(ctx, both, one.workload, one.clients, b.hotTurns)
+		t, err := b.turnsOfThree(ctx, early, peer, one.workload, one.clients, b.hotTurns)
 		if err != nil {
 			return err
 		}
-		for i, r := range results {
-			b.report.note("%s, %d clients, %s: %s", one.workload, one.clients, both[i].name(), r)
-		}
-		b.report.add(results[0].beside(results[1], one.workload, one.target, quorumCommitIs+", which takes one commit of a row a round trip"))
+		t.note(&b.report, fmt.Sprintf("%s, %d clients", one.workload, one.clients))
+		b.report.add(t.rates(one.workload, one.target, "tps")...)
 	}
-	results, err := b.turns(ctx, both, insert, 1, b.earlyTurns)
+	t, err := b.turnsOfThree(ctx, early, peer, insert, 1, b.earlyTurns)
 	if err != nil {
 		return err
 	}
-	b.report.add(figure{name: "commit_early_wan_p50", quorate: results[0].p(0.5), peer: results[1].p(0.5), target: "<=1.05", unit: "ms", peerIs: quorumCommitIs})
+	b.report.add(t.figures("commit_early_wan_p50", "<=1.05", "ms", func(r result) float64 { return r.p(0.5) })...)
 	return b.hotReads(ctx, early, peer)
 }
 
@@ -121,7 +123,7 @@ func keepAsking(ctx context.Context, dsn string) (stop func() error, err error) 
 }
 
 // hotReads measures a read at the leader during hot_tpcb.
-func (b *bench) hotReads(ctx context.Context, early viaGateway, peer contender) error {
+func (b *bench) hotReads(ctx context.Context, early viaGateway, peer behindBouncer) error {
 	held, err := early.gatewayDSN("gateway_read", "quorate.read=local")
 	if err != nil {
 		return err
@@ -134,12 +136,14 @@ func (b *bench) hotReads(ctx context.Context, early viaGateway, peer contender) 
 	if err != nil {
 		return err
 	}
-	theirs, err := b.readsBeside(ctx, peer, peer.dsn())
+	theirs, err := b.readsBeside(ctx, peer, peer.quorumCommit.dsn(), peer.dsn())
 	if err != nil {
 		return err
 	}
 	for i, name := range []string{"hot_read_held_p50", "hot_read_unconfirmed_p50"} {
-		b.report.add(figure{name: name, quorate: ours[i], peer: theirs[0], unit: "ms", peerIs: quorumCommitIs + "; a read of the hot row on the primary"})
+		const read = "; a read of the hot row on the primary"
+		b.report.add(figure{name: name, quorate: ours[i], peer: theirs[0], unit: "ms", peerIs: quorumCommitIs + read},
+			figure{name: name + bouncerSuffix, quorate: ours[i], peer: theirs[1], unit: "ms", peerIs: peer.is() + read})
 	}
 	return nil
 }

@@ -40,6 +40,7 @@ type plan struct {
 	seedScale         int // of pgbench: 1 is about 16 MB
 	seedRounds        int
 	fenceScale        int
+	shardScale        int
 	memoryScale       int
 	probeFlushes      int
 	probeRoundTrips   int
@@ -49,24 +50,35 @@ type plan struct {
 	migrationRows, jobRows                          int
 
 	latencyTurns, loadTurns, trafficTurns, fenceTurns schedule
-	hotTurns, earlyTurns, pacedTurns                  schedule
+	hotTurns, earlyTurns, pacedTurns, shardTurns      schedule
 }
 
 func planOf(short bool) plan {
 	if short {
 		return plan{short: true, latencyRounds: 2, latencySeconds: 2, loadRounds: 1, loadSeconds: 5, scaleTPCB: 1,
-			kills: 3, manyDatabases: 8, transfers: 8, availabilityLasts: 15 * time.Second, repairMegabytes: []int{100}, repairRounds: 1, seedScale: 13, seedRounds: 1, fenceScale: 5, memoryScale: 20,
+			kills: 3, manyDatabases: 8, transfers: 8, availabilityLasts: 15 * time.Second, repairMegabytes: []int{100}, repairRounds: 1, seedScale: 13, seedRounds: 1, fenceScale: 5, shardScale: 4, memoryScale: 20,
 			probeFlushes: 100, probeRoundTrips: 20, scalingClients: []int{1, 8, 64}, backlogTransactions: 80_000, backlogRows: 500_000, backlogRounds: 1, migrationRows: 300_000, jobRows: 150_000,
 			latencyTurns: schedule{time.Second / 2, time.Second, 3}, loadTurns: schedule{time.Second, time.Second, 4},
 			hotTurns: schedule{hotWarmUp, 1500 * time.Millisecond, 2}, earlyTurns: schedule{time.Second / 2, time.Second, 1}, pacedTurns: schedule{time.Second, 5 * time.Second, 1},
+			shardTurns:   schedule{2 * time.Second, 3 * time.Second, 2},
 			trafficTurns: schedule{time.Second / 2, 3 * time.Second, 1}, fenceTurns: schedule{time.Second / 2, 50 * time.Millisecond, 60}}
 	}
 	return plan{latencyRounds: 4, latencySeconds: 15, loadRounds: 4, loadSeconds: 10, scaleTPCB: 10, clientsTPCB: []int{1, 8, 32, 64},
-		kills: 10, manyDatabases: 16, transfers: 20, availabilityLasts: 15 * time.Second, repairMegabytes: []int{200, 2000}, repairRounds: 3, seedScale: 67, seedRounds: 3, fenceScale: 20, memoryScale: 100,
+		kills: 10, manyDatabases: 16, transfers: 20, availabilityLasts: 15 * time.Second, repairMegabytes: []int{200, 2000}, repairRounds: 3, seedScale: 67, seedRounds: 3, fenceScale: 20, shardScale: 10, memoryScale: 100,
 		probeFlushes: 300, probeRoundTrips: 100, scalingClients: []int{1, 8, 32, 64}, backlogTransactions: 200_000, backlogRows: 1_000_000, backlogRounds: 3, migrationRows: 5_000_000, jobRows: 6_000_000,
 		latencyTurns: schedule{time.Second, 3 * time.Second, 16}, loadTurns: schedule{3 * time.Second, 2 * time.Second, 14},
 		hotTurns: schedule{hotWarmUp, 4 * time.Second, 6}, earlyTurns: schedule{time.Second, 3 * time.Second, 6}, pacedTurns: schedule{time.Second, 30 * time.Second, 3},
+		shardTurns:   schedule{3 * time.Second, 5 * time.Second, 5},
 		trafficTurns: schedule{time.Second, 10 * time.Second, 1}, fenceTurns: schedule{2 * time.Second, 50 * time.Millisecond, 600}}
+}
+
+// shorten makes a short plan so brief that the usual parts together fit into four minutes.
+func (p *plan) shorten() {
+	const half = time.Second / 2
+	p.kills, p.transfers = 1, 2
+	p.latencyTurns, p.loadTurns, p.trafficTurns = schedule{half, half, 2}, schedule{half, half, 3}, schedule{half, time.Second, 1}
+	p.hotTurns.warmUp, p.hotTurns.rounds = hotWarmUp/2, 1
+	p.shardTurns = schedule{time.Second, 2 * time.Second, 1}
 }
 
 // bench is one run.
@@ -105,15 +117,15 @@ func main() {
 
 func run(ctx context.Context) (err error) {
 	short := os.Getenv("SHORT") == "1"
-	usual := "^(local|wan|cores|flexible|seed|fence|ddl)$"
+	usual := "^(local|wan|besideshard|cores|flexible|seed|fence|ddl)$"
 	if short {
-		usual = "^(local|wan|flexible|seed|fence|ddl)$"
+		usual = "^(local|wan|besideshard)$"
 	}
-	only := flag.String("only", usual, "run the parts whose name matches; also cores, distant, logical, least, shards, manyshards, manyclients, memory, traffic, hot, tpcc, bulk, large, sequences, restore, tls, replay, orm, slowdisk, burst, sizing, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, manytables, databases, neighbours, near, network, tail, flush, transfer, availability, repair, backup, against, againstreplay")
+	only := flag.String("only", usual, "run the parts whose name matches; also cores, flexible, seed, fence, ddl, distant, logical, least, shards, manyshards, manyclients, memory, traffic, hot, tpcc, bulk, large, sequences, restore, tls, replay, orm, slowdisk, burst, sizing, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, manytables, databases, neighbours, near, network, tail, flush, transfer, availability, repair, backup, against, againstreplay")
 	kills := flag.Int("kills", 0, "how often the leader is killed; 0: as planned")
 	databases := flag.Int("databases", 0, "how many databases the cluster of part databases has; 0: as planned")
 	jobRows := flag.Int("job-rows", 0, "how many rows the bulk statements of part jobs write; 0: as planned")
-	rounds := flag.Int("rounds", 0, "how many turns each contender takes in parts tail and flush; 0: as planned")
+	rounds := flag.Int("rounds", 0, "how many turns each contender takes in parts tail, flush and besideshard; 0: as planned")
 	turnSeconds := flag.Int("turn-seconds", 0, "how long such a turn lasts; 0: as planned")
 	bin := flag.String("bin", "bin", "directory of quorate and paxosctl")
 	verbose := flag.Bool("v", false, "tell what the sandbox does")
@@ -123,6 +135,9 @@ func run(ctx context.Context) (err error) {
 	flag.StringVar(&v.env, "against-env", "", "part against: NAME=VALUE for the sidecars to compare with")
 	flag.Parse()
 	b := &bench{plan: planOf(short), verbose: *verbose, plot: *plot, variant: v}
+	if short && *only == usual {
+		b.shorten()
+	}
 	if *databases > 1 {
 		b.manyDatabases = *databases
 	}
@@ -133,10 +148,11 @@ func run(ctx context.Context) (err error) {
 		b.jobRows = *jobRows
 	}
 	if *rounds > 0 {
-		b.pacedTurns.rounds = *rounds
+		b.pacedTurns.rounds, b.shardTurns.rounds = *rounds, *rounds
 	}
 	if *turnSeconds > 0 {
 		b.pacedTurns.turn = time.Duration(*turnSeconds) * time.Second
+		b.shardTurns.turn = b.pacedTurns.turn
 	}
 	if b.only, err = regexp.Compile(*only); err != nil {
 		return fmt.Errorf("-only: %w", err)
@@ -180,6 +196,7 @@ func run(ctx context.Context) (err error) {
 	}{
 		{"local", func(ctx context.Context) error { return b.commits(ctx, sandbox.WANNone) }},
 		{"wan", func(ctx context.Context) error { return b.commits(ctx, sandbox.WANGlobal) }},
+		{"besideshard", b.besideShard},
 		{"distant", b.distant},
 		{"cores", b.cores},
 		{"logical", b.logical},

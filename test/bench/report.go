@@ -42,7 +42,7 @@ type report struct {
 	notes   []string
 }
 
-func (r *report) add(f figure) { r.figures = append(r.figures, f) }
+func (r *report) add(f ...figure) { r.figures = append(r.figures, f...) }
 
 func (r *report) note(format string, args ...any) {
 	r.notes = append(r.notes, fmt.Sprintf(format, args...))

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os/exec"
 	"path/filepath"
@@ -31,8 +32,15 @@ func (b *bench) restoreSchema(ctx context.Context) error {
 	if err := b.dumpManyTables(ctx, dump); err != nil {
 		return err
 	}
-	var seconds [2]float64
-	for i, c := range []contender{viaGateway{ours, gateway}, peer} {
+	bouncer, err := peer.behindBouncer(ctx)
+	if err != nil {
+		return err
+	}
+	var seconds [3]float64
+	for i, c := range []contender{viaGateway{ours, gateway}, peer, bouncer} {
+		if err := errors.Join(exec1(ctx, c.dsn(), "DROP SCHEMA IF EXISTS restored CASCADE"), c.settle(ctx)); err != nil { // the peer loads it twice
+			return err
+		}
 		took, err := timed(func() error {
 			return b.runProgram(ctx, "pg_restore", "--exit-on-error", "-j", "4", "-d", c.dsn(), dump)
 		})
@@ -46,7 +54,9 @@ func (b *bench) restoreSchema(ctx context.Context) error {
 		b.progress("  restore, %s: %v, and %v more until all replicas have it", c.name(), took, behind)
 		seconds[i] = took.Seconds()
 	}
-	b.report.add(figure{name: fmt.Sprintf("restore_%d_tables", restoredTables), quorate: seconds[0], peer: seconds[1], target: "<=3.5", unit: "s", peerIs: peer.is()})
+	name := fmt.Sprintf("restore_%d_tables", restoredTables)
+	b.report.add(figure{name: name, quorate: seconds[0], peer: seconds[1], target: "<=3.5", unit: "s", peerIs: peer.is()},
+		figure{name: name + bouncerSuffix, quorate: seconds[0], peer: seconds[2], target: "<=3.5", unit: "s", peerIs: bouncer.is()})
 	return nil
 }
 

@@ -71,18 +71,22 @@ func (b *bench) sizing(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	bouncer, err := peer.behindBouncer(ctx)
+	if err != nil {
+		return err
+	}
 	for _, workload := range []string{serial, tpcb, checkout} {
-		results, err := b.turns(ctx, []contender{withWalsender{viaGateway{ours, gateway}, walsender}, peer}, workload, sizingClients, sizingTurns)
+		t, err := b.turnsOfThree(ctx, withWalsender{viaGateway{ours, gateway}, walsender}, bouncer, workload, sizingClients, sizingTurns)
 		if err != nil {
 			return err
 		}
 		add := func(name string, among float64, parts ...string) {
 			used := func(r result) float64 { return r.cpu.micros(r.commits, parts...) / among }
-			b.report.add(figure{name: "sizing_" + workload + "_" + name, quorate: used(results[0]), peer: used(results[1]), unit: "µs", peerIs: quorumCommitIs})
+			b.report.add(t.figures("sizing_"+workload+"_"+name, "", "µs", used)...)
 		}
-		add("leader", 1, leaderServer, leaderSidecar)
+		add("leader", 1, leaderServer, leaderSidecar, leaderBouncer)
 		add("follower", sizingRegions-1, followerServer, followerSidecar)
-		r := results[0]
+		r := t.gateway
 		b.report.note("%s: of the leader's time, its sidecar takes %.0f µs and its walsender %.0f µs",
 			workload, r.cpu.micros(r.commits, leaderSidecar), r.cpu.micros(r.commits, leaderWalsender))
 	}

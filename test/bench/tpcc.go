@@ -71,7 +71,11 @@ func (b *bench) tpcc(ctx context.Context) error {
 		}
 		all = append(all, viaGateway{ours, address})
 	}
-	results, err := b.tpccTurns(ctx, append(all, peer))
+	bouncer, err := peer.behindBouncer(ctx)
+	if err != nil {
+		return err
+	}
+	results, err := b.tpccTurns(ctx, append(all, bouncer, peer))
 	if err != nil {
 		return err
 	}
@@ -79,9 +83,8 @@ func (b *bench) tpcc(ctx context.Context) error {
 		return err
 	}
 	for i, mode := range modes {
-		f := results[i].beside(results[len(modes)], "tpcc_"+mode, "", quorumCommitIs)
-		f.unit = "tpmC"
-		b.report.add(f)
+		t := threeWays{peer: bouncer, gateway: results[i], bouncer: results[len(modes)], direct: results[len(modes)+1]}
+		b.report.add(t.rates("tpcc_"+mode, "", "tpmC")...)
 	}
 	return nil
 }

@@ -52,6 +52,12 @@ func (r result) ratios(peer result) []float64 {
 	return all
 }
 
+// spread says how much the ratios of the rounds differ.
+func (r result) spread(peer result) string {
+	ratios := slices.Sorted(slices.Values(r.ratios(peer)))
+	return fmt.Sprintf("ratio in half of the rounds %.2f to %.2f", ratios[len(ratios)/4], ratios[len(ratios)-1-len(ratios)/4])
+}
+
 // beside returns the figure of a rate. Its ratio is the median of the rounds', not that of two
 // medians: the turns of a round met the same machine.
 func (r result) beside(peer result, name, target, peerIs string) figure {
