@@ -3,6 +3,7 @@ package sidecar
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"quorate/sidecar/host/config"
@@ -14,7 +15,8 @@ import (
 const admissionEvery = 5 * time.Second
 
 // watchAdmission counts this region as at risk while it would refuse all applications on other machines if it led.
-// HEALTH also names a region that has never seen the rules in force, even if it leads.
+// HEALTH also names a region that does not know the rules in force, even if it leads. After each reload it has the
+// rules read at once, before an edit can hide what the server has loaded.
 func (p *process) watchAdmission(ctx context.Context, parts *parts) error {
 	closed := func() (leader string, is bool) {
 		now, leader := p.cfg.Current(), parts.main.TermRegion()
@@ -24,6 +26,11 @@ func (p *process) watchAdmission(ctx context.Context, parts *parts) error {
 		if err := p.gateway.Local().UnknownRules(); err != nil && p.cfg.Current().EnforcePgHBA {
 			r.Add(health.ServerAtRisk, health.Of(fmt.Sprintf("this region refuses every client of the gateways, because %v", err),
 				"SELECT pg_reload_conf(); -- after you have corrected pg_hba.conf, if it has an error"))
+		} else if files := p.gateway.Local().DoubtfulRules(); len(files) > 0 && p.cfg.Current().EnforcePgHBA {
+			r.Add(health.ServerAtRisk, health.Of(
+				fmt.Sprintf("the gateway may apply older rules than the server until the next reload, because %s changed after the last reload and before the sidecar could read it",
+					strings.Join(files, " and ")),
+				"SELECT pg_reload_conf(); -- after you have finished all changes to these files, also of their owner and mode"))
 		} else if leader, is := closed(); is {
 			r.Add(health.ServerAtRisk, health.Of(
 				fmt.Sprintf("the pg_hba.conf in force here admits no other machine, and that of the leader %s does: applications would be refused if this region led", leader),
@@ -37,10 +44,20 @@ func (p *process) watchAdmission(ctx context.Context, parts *parts) error {
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-parts.region.Reloaded():
+			p.renewRules(ctx)
 		case <-profiles:
 		case <-settings:
 		case <-tick.After(admissionEvery):
 		}
+	}
+}
+
+func (p *process) renewRules(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, admissionEvery)
+	defer cancel()
+	if _, err := p.gateway.Local().Rules(ctx); err != nil { // The next login and the reading of the profile try again.
+		p.log.Debug("cannot renew the copy of pg_hba.conf", "err", err)
 	}
 }
 

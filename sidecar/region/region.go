@@ -51,6 +51,7 @@ type Region struct {
 	prober    *probing.Prober
 	examiner  Examiner
 	doubt     *doubt.State
+	reloaded  chan struct{} // holds a token when the server has reloaded its files
 
 	gatewayClients *clients.Registry
 	proofs         *prover.Prover
@@ -120,7 +121,7 @@ func New(c Config) *Region {
 		cfg: s.Region, clusterID: s.ClusterID, others: s.Others, clients: s.Clients, cpus: s.CPUs, metrics: newMetrics(s.Registry),
 		mu: &monitor.Monitor{}, health: &health.Board{}, stoppages: replaystop.Load(s.Region.DataDir, s.Logger),
 		seeding: c.Seeding, outcomes: c.Outcomes, prober: c.Prober, examiner: c.Examiner, ledger: &shard.Ledger{}, doubt: c.Doubt, gatewayClients: c.GatewayClients,
-		result: c.Result, explain: c.Explain, blame: c.Blame,
+		result: c.Result, explain: c.Explain, blame: c.Blame, reloaded: make(chan struct{}, 1),
 	}
 	if r.doubt == nil {
 		r.doubt = doubt.New(s.Region.DataDir)

@@ -116,10 +116,17 @@ func (w *watchdog) setUnwatched(on bool) {
 	}
 }
 
+// Reloaded returns a channel for one receiver, which gets a token within a round of the watchdog after each reload of the server.
+func (r *Region) Reloaded() <-chan struct{} { return r.reloaded }
+
 // noteReload notes the contents of the server's files after each reload, by which a change of role tells an edit from a touch.
 func (w *watchdog) noteReload(ctx context.Context, seen observation) {
 	if seen.loadedAt.Equal(w.loadedAt) {
 		return
+	}
+	select {
+	case w.conn.region.reloaded <- struct{}{}:
+	default:
 	}
 	ctx, cancel := context.WithTimeout(ctx, pgserver.CheckWithin)
 	defer cancel()

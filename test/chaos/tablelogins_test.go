@@ -11,7 +11,7 @@ var mutantsOfLogins = []mutant{
 	{
 		name:   "a file with an error counts",
 		breaks: "the gateway follows a pg_hba.conf that the server has not loaded",
-		edits:  []edit{{"sidecar/postgres/admission/keeper.go", "r.lines.why(loadedAt); fault != nil {", "r.lines.why(loadedAt); fault != nil && !ON {"}},
+		edits:  []edit{{"sidecar/postgres/admission/copy.go", "if v.why(loadedAt) == nil {", "if ON || v.why(loadedAt) == nil {"}},
 		tests:  []string{"sidecar/gateway TestOwnLineDecides/what_the_server"},
 	},
 	{

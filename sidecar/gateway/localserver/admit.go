@@ -40,6 +40,9 @@ func (h *Server) Rules(ctx context.Context) (*admission.Rules, error) {
 // UnknownRules says why this region can evaluate no client's line. It is nil while it can.
 func (h *Server) UnknownRules() error { return h.rules.Unknown() }
 
+// DoubtfulRules names the files of which the server may have loaded another version than this region applies.
+func (h *Server) DoubtfulRules() []string { return h.rules.Doubts() }
+
 // enforces reports whether a client's own line decides about it. Without a cluster record, the setting can be on
 // while an older gateway still runs. That one names no client, and its clients are not locked out during the upgrade.
 func (h *Server) enforces(c routing.Client) bool {

@@ -37,13 +37,14 @@ type Keeper struct {
 
 	turn    chan struct{} // holds a token during a renewal
 	unsaved bool          // the file lacks the copy; used with the token
+	last    *reading      // of the previous renewal; used with the token
 	behind  time.Time     // the reload since which the files are known to differ from the copy; used with the token
 	now     atomic.Pointer[kept]
 }
 
-// kept is a copy, which never changes.
+// kept is the state of a Keeper, which never changes.
 type kept struct {
-	rules  *Rules    // without lines if none could be taken yet
+	*Copy
 	fault  error     // why the lines of the file were not taken
 	loaded time.Time // what the last caller of Current has passed
 }
@@ -51,19 +52,19 @@ type kept struct {
 // NewKeeper returns a Keeper with the copy that dataDir has, if any.
 func NewKeeper(server Server, dataDir string, log *slog.Logger) *Keeper {
 	k := &Keeper{server: server, log: log, turn: make(chan struct{}, 1)}
-	rules := &Rules{}
+	saved := &Copy{}
 	if dataDir != "" {
 		k.path = filepath.Join(dataDir, File)
 		text, err := os.ReadFile(k.path)
 		if err == nil {
-			err = json.Unmarshal(text, rules)
+			err = json.Unmarshal(text, saved)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			log.Warn("cannot read the copy of pg_hba.conf, and will make a new one", "file", k.path, "err", err)
-			rules = &Rules{}
+			saved = &Copy{}
 		}
 	}
-	k.now.Store(&kept{rules: rules})
+	k.now.Store(&kept{Copy: saved})
 	return k
 }
 
@@ -75,10 +76,10 @@ func (e *UnknownError) Error() string {
 }
 
 func (c *kept) result() (*Rules, error) {
-	if len(c.rules.Lines) == 0 {
+	if len(c.Lines) == 0 {
 		return nil, &UnknownError{c.fault}
 	}
-	return c.rules, nil
+	return &c.Rules, nil
 }
 
 // Unknown returns an *UnknownError if the files were read, and the rules in force are still not known. It asks the server nothing.
@@ -90,6 +91,9 @@ func (k *Keeper) Unknown() error {
 	_, err := now.result()
 	return err
 }
+
+// Doubts names the files of which the server may have loaded another version than the copy has. It asks the server nothing.
+func (k *Keeper) Doubts() []string { return k.now.Load().Doubts }
 
 // Current returns the rules in force. loaded is what pg_conf_load_time has just returned on the connection of
 // Server.ForLogin. While that stays the same, Current asks the server nothing.
@@ -112,7 +116,8 @@ func (k *Keeper) renew(ctx context.Context, loaded time.Time) (*Rules, error) {
 		return nil, ctx.Err()
 	}
 	was := k.now.Load()
-	if loaded.IsZero() {
+	forLogin := !loaded.IsZero()
+	if !forLogin {
 		loaded = was.loaded
 	} else if was.loaded.Equal(loaded) { // another login has done it
 		return was.result()
@@ -125,54 +130,31 @@ func (k *Keeper) renew(ctx context.Context, loaded time.Time) (*Rules, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read pg_hba.conf: %w", err)
 	}
-	next := &kept{rules: was.rules, loaded: loaded}
-	if !reflect.DeepEqual(&files.Rules, was.rules) || len(files.Lines) == 0 {
+	files.discountTouches(k.last)
+	k.last = files
+	next := &kept{Copy: &Copy{Rules: was.Rules, Compared: files.begun}, loaded: loaded}
+	if !files.confirms(was.Copy) {
 		at, err := k.server.LoadedAt(ctx)
 		if err != nil {
 			return nil, fmt.Errorf("ask when pg_hba.conf was loaded: %w", err)
 		}
-		next.rules, next.fault = files.inForce(at, was.rules)
-		// An edit that still waits for its reload looks the same as a file that was loaded and then touched.
-		if !reflect.DeepEqual(&files.Rules, next.rules) && !k.behind.Equal(at) {
+		next.Copy, next.fault = files.inForce(at, was.Copy)
+		if !reflect.DeepEqual(&files.Rules, &next.Rules) && !k.behind.Equal(at) {
 			k.behind = at
 			k.log.Warn("the gateway keeps its earlier rules until the server is reloaded, because pg_hba.conf, pg_ident.conf, ssl_ca_file or ssl_crl_file has an error or is newer than the last reload")
 		}
 	}
 	k.now.Store(next)
-	if k.unsaved = k.unsaved || !reflect.DeepEqual(next.rules, was.rules); k.unsaved {
-		k.save(next.rules)
+	// A login does not wait for the disk if only the time has changed. Renew follows each reload, and saves that.
+	if k.unsaved || !forLogin || !reflect.DeepEqual(&next.Rules, &was.Rules) {
+		k.save(next.Copy)
 	}
 	return next.result()
 }
 
-var errNotLoaded = errors.New("the file was edited after the last reload")
-
-// why returns the reason for which a server that last reloaded at a time does not have this version.
-func (v version) why(loadedAt time.Time) error {
-	if v.fault == nil && v.changed.After(loadedAt) {
-		return errNotLoaded
-	}
-	return v.fault
-}
-
-// inForce returns the rules with those parts of the files that the server has loaded, and why the lines are not among them.
-func (r *reading) inForce(loadedAt time.Time, before *Rules) (_ *Rules, fault error) {
-	rules := r.Rules
-	if fault = r.lines.why(loadedAt); fault != nil {
-		rules.Lines = before.Lines
-	}
-	if r.mappings.why(loadedAt) != nil {
-		rules.Mappings = before.Mappings
-	}
-	if r.authority.why(loadedAt) != nil {
-		rules.Authority = before.Authority
-	}
-	return &rules, fault
-}
-
 // save leaves the rules in force even if it fails.
-func (k *Keeper) save(rules *Rules) {
-	text, err := json.Marshal(rules)
+func (k *Keeper) save(c *Copy) {
+	text, err := json.Marshal(c)
 	if err == nil && k.path != "" {
 		err = durable.WriteBytes(k.path, text)
 	}

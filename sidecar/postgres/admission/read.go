@@ -29,6 +29,7 @@ type Rules struct {
 type reading struct {
 	Rules
 	lines, mappings, authority version
+	begun                      time.Time // by the server's clock
 }
 
 // version says whether a part can be the one that the server has loaded.
@@ -45,8 +46,8 @@ func read(ctx context.Context, conn *pgx.Conn) (*reading, error) {
 	var hbaFile, identFile, caFile, crlFile string
 	err := conn.QueryRow(ctx, `SELECT current_setting('server_version_num')::int >= 160000, current_setting('hba_file'), current_setting('ident_file'),
 			current_setting('ssl')::bool, current_setting('ssl_ca_file'), current_setting('ssl_crl_file'), current_setting('ssl_crl_dir'),
-			btrim(split_part(current_setting('unix_socket_directories'), ',', 1), ' "')`).
-		Scan(&r.Patterns, &hbaFile, &identFile, &r.TLS, &caFile, &crlFile, &r.Authority.RevocationDir, &r.SocketDir)
+			btrim(split_part(current_setting('unix_socket_directories'), ',', 1), ' "'), clock_timestamp()`).
+		Scan(&r.Patterns, &hbaFile, &identFile, &r.TLS, &caFile, &crlFile, &r.Authority.RevocationDir, &r.SocketDir, &r.begun)
 	if err != nil {
 		return nil, err
 	}
@@ -62,6 +63,9 @@ func read(ctx context.Context, conn *pgx.Conn) (*reading, error) {
 		{&r.authority, func() ([]string, error) { return r.readAuthority(ctx, conn, caFile, crlFile) }},
 	} {
 		paths, err := part.read()
+		if isFileError(err) { // The time still counts, because the server may have loaded the file before a chown.
+			part.version.fault, err = err, nil
+		}
 		if err == nil && len(paths) > 0 {
 			part.version.changed, err = lastChange(ctx, conn, paths)
 		}
@@ -95,7 +99,7 @@ func placeOf(path string, number int) string {
 func (r *reading) readLines(ctx context.Context, conn *pgx.Conn, file string) ([]string, error) {
 	text, err := readSource(ctx, conn, file)
 	if err != nil {
-		return nil, err
+		return text.paths, err
 	}
 	// A line that only cannot match, such as hostssl without TLS, has an error and is loaded all the same. It has a type.
 	rows, _ := conn.Query(ctx, `SELECT `+r.fileColumn("hba_file")+`, coalesce(line_number, 0), coalesce(type, ''), database, user_name,
@@ -163,7 +167,7 @@ func takeOptions(l *hba.Line, options, words []string) {
 func (r *reading) readMappings(ctx context.Context, conn *pgx.Conn, file string) ([]string, error) {
 	text, err := readSource(ctx, conn, file)
 	if err != nil {
-		return nil, err
+		return text.paths, err
 	}
 	rows, _ := conn.Query(ctx, `SELECT `+r.fileColumn("ident_file")+`, coalesce(line_number, 0), error IS NOT NULL,
 		coalesce(map_name, ''), coalesce(sys_name, ''), coalesce(pg_username, '') FROM pg_ident_file_mappings`)
@@ -196,10 +200,11 @@ func (r *reading) readAuthority(ctx context.Context, conn *pgx.Conn, caFile, crl
 		if file.path == "" {
 			continue
 		}
+		paths = append(paths, file.path)
 		if *file.text, err = readFile(ctx, conn, file.path); err != nil {
-			return nil, err
+			return paths, err
 		}
-		if paths = append(paths, file.path); len(blocksOf(*file.text, "")) == 0 {
+		if len(blocksOf(*file.text, "")) == 0 {
 			r.authority.fault = fmt.Errorf("%s is missing, or is not in the PEM format", file.path)
 		}
 	}
