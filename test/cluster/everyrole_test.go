@@ -169,3 +169,81 @@ func (g guest) settings() (statements []string) {
 	}
 	return statements
 }
+
+// againstFences are ways in which the owner of table own could weaken its fence, and that of another table.
+var againstFences = []string{
+	"SELECT quorate.loosen('theirs')",
+	"DROP TRIGGER quorate_fence ON own",
+	"DROP TRIGGER quorate_brake ON own",
+	"ALTER TRIGGER quorate_fence ON own RENAME TO other",
+	"SELECT quorate.loosen('own'), set_config('quorate.loose', '', true); ALTER TABLE own DISABLE TRIGGER quorate_fence",
+	"SELECT quorate.loosen('own'); CREATE OR REPLACE TRIGGER quorate_fence BEFORE INSERT ON own WHEN (false) EXECUTE FUNCTION quorate_fence.fence()",
+}
+
+// TestOwnersCodeInReplayLoosensNoFence has a CHECK run an ordinary role's statements in the session of replay alone, which
+// the sidecar has opened and which passes every fence.
+func TestOwnersCodeInReplayLoosensNoFence(t *testing.T) {
+	c := Start(t, Options{Regions: 3})
+	leader := c.Leader()
+	follower := c.Others(leader)[0]
+	c.Exec(leader, "CREATE ROLE guest LOGIN", "GRANT CREATE ON SCHEMA public TO guest", "CREATE TABLE theirs (id int PRIMARY KEY)", "CREATE TABLE parted (id int) PARTITION BY LIST (id)")
+	cfg := c.Connect(leader).Config()
+	cfg.User = "guest"
+	conn, err := pgx.ConnectConfig(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close(context.Background())
+	run := func(sql string, arguments ...any) {
+		t.Helper()
+		if _, err := conn.Exec(t.Context(), sql, arguments...); err != nil {
+			t.Fatalf("%s: %v", sql, err)
+		}
+	}
+	run("CREATE TABLE own (id int PRIMARY KEY)")
+	run("CREATE UNLOGGED TABLE tried (statement text)")
+	run(`CREATE FUNCTION attempt(statement text) RETURNS boolean LANGUAGE plpgsql SET search_path = public AS $$ BEGIN
+		IF quorate.is_replay() THEN
+			INSERT INTO tried VALUES (statement);
+			BEGIN EXECUTE statement; EXCEPTION WHEN OTHERS THEN NULL; END;
+		END IF;
+		RETURN true;
+	END $$`)
+	run("CREATE TABLE carrier (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), statement text CHECK (attempt(statement)))")
+	c.AwaitEqual()
+	const fences = `SELECT string_agg(concat_ws(' ', pg_get_triggerdef(oid), tgenabled, tgisinternal), '; ' ORDER BY tgrelid::regclass::text, tgname)
+		FROM pg_trigger WHERE tgrelid IN ('own'::regclass, 'theirs'::regclass)`
+	whole := query[string](c, follower, fences)
+	carry := func(what string, statements ...string) {
+		t.Helper()
+		run("INSERT INTO carrier (statement) SELECT unnest($1::text[])", statements)
+		c.AwaitEqual()
+		if now := query[string](c, follower, fences); now != whole {
+			t.Errorf("after %s, the follower has %s; want %s", what, now, whole)
+			whole = now
+		}
+	}
+	for _, statement := range againstFences {
+		carry(statement, statement, "SET quorate.bookkeeping = on; "+statement)
+	}
+	g := guest{t: t, conn: conn}
+	calls := g.calls(rand.New(rand.NewPCG(*everyRoleSeed, 0)))
+	carry("a call of each function", calls...)
+	if tried := query[int](c, follower, "SELECT count(DISTINCT statement) FROM tried"); tried < len(calls) {
+		t.Errorf("replay has tried only %d of %d statements", tried, len(calls))
+	}
+
+	// The leader must refuse or undo the same, and the one command that has to loosen a fence must still arrive.
+	onLeader := query[string](c, leader, fences)
+	for _, statement := range againstFences {
+		g.try(statement)
+	}
+	run("ALTER TABLE own DISABLE TRIGGER ALL")
+	carry("the leader's commands", "SELECT")
+	if now := query[string](c, leader, fences); now != onLeader {
+		t.Errorf("the leader has %s; want %s", now, onLeader)
+	}
+	if code, tables := c.verify(); code != 0 {
+		t.Errorf("paxosctl verify exits with %d: %+v", code, tables)
+	}
+}

@@ -94,14 +94,28 @@ BEGIN
     RETURN 0;
 END $$;
 
+-- confines reports whether this transaction has given a role run_confined or a copy, and so will call end_confinement.
+CREATE OR REPLACE FUNCTION quorate.confines() RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM pg_proc p WHERE p.proname LIKE 'run\_confined%' AND p.pronamespace = 'quorate'::regnamespace
+                      AND p.proowner <> (SELECT o.proowner FROM pg_proc o WHERE o.oid = 'quorate.confined(integer)'::regprocedure));
+END $$;
+
 -- end_confinement must be called before the transaction commits: from then on the role
--- that owns run_confined could change it.
+-- that owns run_confined could change it. It also fastens what the role's code has loosened: see quorate.loosened.
 CREATE OR REPLACE FUNCTION quorate.end_confinement() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     ours CONSTANT oid := (SELECT p.proowner FROM pg_proc p WHERE p.oid = 'quorate.confined(integer)'::regprocedure);
+    loose oid[];
 BEGIN
     UPDATE pg_proc SET proowner = ours WHERE oid = 'quorate.run_confined()'::regprocedure AND proowner <> ours;
+    IF quorate.is_sidecar() THEN -- a client has no such rows, and its serializable transaction would conflict by looking
+        FOR loose IN DELETE FROM quorate.loosened l RETURNING l.triggers LOOP
+            PERFORM quorate.fasten_triggers(loose);
+        END LOOP;
+    END IF;
 END $$;
 
 CREATE INDEX IF NOT EXISTS confinement_runs ON quorate.confinement USING brin (quorate.confined(id));

@@ -108,11 +108,13 @@ BEGIN
         PERFORM quorate.before_alter(pg_catalog.current_setting('search_path'));
     END IF;
     IF NOT pg_catalog.has_table_privilege('pg_catalog.pg_authid', 'TRUNCATE') THEN -- which only a superuser has; pg_roles may be closed to the role
-        IF pg_catalog.concat(texts, ' ', pg_catalog.current_query()) OPERATOR(pg_catalog.~*) '\mtrigger(\s+all\M|\s*(/\*|--))' COLLATE pg_catalog."C" THEN
+        IF pg_catalog.concat(texts, ' ', pg_catalog.current_query()) OPERATOR(pg_catalog.~*) '\mtrigger(\s+all\M|\s*(/\*|--|"?quorate_|u&))' COLLATE pg_catalog."C" THEN
             texts := quorate.english_context(1);
             texts := quorate.bare(quorate.running_query(TG_TAG, texts));
-            PERFORM quorate.loosen(pg_catalog.to_regclass(f[1])) FROM pg_catalog.regexp_matches(texts COLLATE pg_catalog."C",
-                '\malter\s+table\s+(?:if\s+exists\s+)?(?:only\s+)?((?:(?:"(?:[^"]|"")+"|(?:[A-Za-z_]|[^\x01-\x7F])(?:[\w$]|[^\x01-\x7F])*)\.)?(?:"(?:[^"]|"")+"|(?:[A-Za-z_]|[^\x01-\x7F])(?:[\w$]|[^\x01-\x7F])*))[\s*][^;]*\mtrigger\s+all\M', 'gi') f;
+            -- A command may name one of our triggers if the leader's client has called loosen itself. Replay must not fail on that.
+            PERFORM quorate.loosen(pg_catalog.to_regclass(f[1])) FROM pg_catalog.regexp_matches(texts COLLATE pg_catalog."C", pg_catalog.concat(
+                '\malter\s+table\s+(?:if\s+exists\s+)?(?:only\s+)?((?:(?:"(?:[^"]|"")+"|(?:[A-Za-z_]|[^\x01-\x7F])(?:[\w$]|[^\x01-\x7F])*)\.)?(?:"(?:[^"]|"")+"|(?:[A-Za-z_]|[^\x01-\x7F])(?:[\w$]|[^\x01-\x7F])*))[\s*][^;]*\mtrigger',
+                CASE WHEN quorate.is_replay() THEN '(?:\s+all\M|\s*"?quorate_|\s+u&)' ELSE '\s+all\M' END), 'gi') f;
         END IF;
     END IF;
 END $$;
@@ -123,6 +125,9 @@ DECLARE
 BEGIN
     IF pg_catalog.to_regclass('quorate.open') IS NOT NULL THEN
         PERFORM pg_catalog.set_config('standard_conforming_strings', 'on', true) WHERE strings OPERATOR(pg_catalog.<>) 'on';
+        IF TG_TAG OPERATOR(pg_catalog.=) 'DROP TRIGGER' AND NOT pg_catalog.has_table_privilege('pg_catalog.pg_authid', 'TRUNCATE') THEN
+            PERFORM quorate.keep_fence(TG_EVENT);
+        END IF;
         IF NOT quorate.drop_own(TG_TAG) THEN
             PERFORM quorate.refuse_drop(TG_TAG);
         END IF;
@@ -176,6 +181,11 @@ BEGIN
             RETURN;
         END IF;
         PERFORM quorate.set_notes_aside(), quorate.ddl_start(TG_TAG);
+    END IF;
+    IF TG_TAG OPERATOR(pg_catalog.~~) '% TRIGGER' THEN
+        IF NOT pg_catalog.has_table_privilege('pg_catalog.pg_authid', 'TRUNCATE') AND pg_catalog.to_regclass('quorate.open') IS NOT NULL THEN
+            PERFORM quorate.keep_fence(TG_EVENT);
+        END IF;
     END IF;
     PERFORM pg_catalog.set_config('quorate.caller', pg_catalog.jsonb_build_object('role', current_user::text,
         'search_path', pg_catalog.current_setting('search_path'),

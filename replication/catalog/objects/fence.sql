@@ -352,28 +352,43 @@ BEGIN
     UPDATE pg_class c SET relhastriggers = true WHERE c.oid = relation;
 END $$;
 
--- A row in loosened, which is deleted at once, has a trigger mark these triggers internal again just before the commit.
-CREATE UNLOGGED TABLE IF NOT EXISTS quorate.loosened (triggers oid[] NOT NULL);
+-- A row in loosened has these triggers fastened again before the commit. A deferred row does so by a trigger, and is deleted at once.
+-- Any other waits for quorate.end_confinement, because PostgreSQL defers no trigger in a security-restricted operation.
+CREATE UNLOGGED TABLE IF NOT EXISTS quorate.loosened (triggers oid[] NOT NULL, deferred boolean NOT NULL);
+
+-- fasten_triggers marks triggers internal again, and enables a fence that was disabled meanwhile.
+CREATE OR REPLACE FUNCTION quorate.fasten_triggers(triggers oid[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+BEGIN
+    PERFORM quorate.protect(t.tgrelid) FROM pg_trigger t WHERE t.oid = ANY (triggers) AND t.tgname = 'quorate_fence' AND t.tgenabled <> 'A';
+    UPDATE pg_trigger t SET tgisinternal = true WHERE t.oid = ANY (triggers) AND NOT t.tgisinternal;
+END $$;
 
 CREATE OR REPLACE FUNCTION quorate.fasten_at_commit() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    UPDATE pg_trigger t SET tgisinternal = true WHERE t.oid = ANY (NEW.triggers) AND NOT t.tgisinternal;
+    PERFORM quorate.fasten_triggers(NEW.triggers);
     RETURN NULL;
 END $$;
 
 DO $$ BEGIN
     IF NOT EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = 'quorate.loosened'::pg_catalog.regclass AND tgname = 'fasten_at_commit') THEN
-        CREATE CONSTRAINT TRIGGER fasten_at_commit AFTER INSERT ON quorate.loosened INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION quorate.fasten_at_commit();
+        CREATE CONSTRAINT TRIGGER fasten_at_commit AFTER INSERT ON quorate.loosened INITIALLY DEFERRED FOR EACH ROW WHEN (NEW.deferred)
+            EXECUTE FUNCTION quorate.fasten_at_commit();
         ALTER TABLE quorate.loosened ENABLE ALWAYS TRIGGER fasten_at_commit;
     END IF;
 END $$;
+
+-- is_hidden_trigger reports whether a name is that of a trigger which Quorate gives the application's tables.
+CREATE OR REPLACE FUNCTION quorate.is_hidden_trigger(name name) RETURNS boolean
+LANGUAGE sql IMMUTABLE RETURN name ~ '^quorate_(?:fence|row|brake|generated(?:_old|_proved|_all)?|hashed_[0-9]+)$';
 
 -- loosen lets the owner of a table who is no superuser run ALTER TABLE … DISABLE
 -- TRIGGER ALL, which PostgreSQL refuses if a trigger is marked internal. The fence
 -- stays in force: before any other command of the session, fasten restores what this
 -- one changed. Every role can call loosen, and can clear the setting by which fasten finds the
--- table. So fasten_at_commit sees to it that no other session ever finds a loose fence.
+-- table. So the row in loosened sees to it that no other session ever finds a loose fence. Where neither of its
+-- two ways is open, as in the build of an index, PostgreSQL refuses the deferred trigger and so the call.
 CREATE OR REPLACE FUNCTION quorate.loosen(relation regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off AS $$ -- with which serializable transactions would conflict
@@ -382,12 +397,14 @@ DECLARE
     queued tid;
 BEGIN
     WITH changed AS (UPDATE pg_trigger t SET tgisinternal = false
-         WHERE t.tgrelid = relation AND t.tgname ~ '^quorate_(?:fence|row|brake|generated(?:_old|_proved|_all)?|hashed_\d+)$' AND t.tgisinternal RETURNING t.oid)
+         WHERE t.tgrelid = relation AND quorate.is_hidden_trigger(t.tgname) AND t.tgisinternal RETURNING t.oid)
     SELECT array_agg(c.oid) INTO loose FROM changed c;
     IF loose IS NOT NULL THEN
-        IF NOT quorate.is_sidecar() THEN -- replay confines the owner's command, and PostgreSQL defers no trigger there
+        IF quorate.is_sidecar() AND quorate.confines() THEN
+            INSERT INTO quorate.loosened VALUES (loose, false);
+        ELSE
             SET CONSTRAINTS quorate.fasten_at_commit DEFERRED;
-            INSERT INTO quorate.loosened VALUES (loose) RETURNING ctid INTO queued;
+            INSERT INTO quorate.loosened VALUES (loose, true) RETURNING ctid INTO queued;
             DELETE FROM quorate.loosened l WHERE l.ctid = queued;
         END IF;
         PERFORM set_config('quorate.loose', concat(current_setting('quorate.loose', true), ' ', relation::oid), true);
@@ -402,6 +419,22 @@ BEGIN
     IF loose <> '' THEN
         PERFORM quorate.protect(l::oid) FROM unnest(string_to_array(loose, ' ')) l;
         PERFORM set_config('quorate.loose', '', true);
+    END IF;
+END $$;
+
+-- keep_fence refuses a command that has dropped, renamed or replaced one of the hidden triggers. The event triggers call it for
+-- every role below a superuser, whatever the session is: an owner's function also runs in the sessions of the sidecar.
+CREATE OR REPLACE FUNCTION quorate.keep_fence(event text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+BEGIN
+    IF event = 'sql_drop' THEN
+        PERFORM FROM pg_event_trigger_dropped_objects() d WHERE d.original AND d.object_type = 'trigger' AND quorate.is_hidden_trigger(d.address_names[3]);
+    ELSE
+        PERFORM FROM pg_event_trigger_ddl_commands() c JOIN pg_trigger t ON t.tableoid = c.classid AND t.oid = c.objid
+          WHERE quorate.is_hidden_trigger(t.tgname) OR (SELECT p.pronamespace FROM pg_proc p WHERE p.oid = t.tgfoid) = 'quorate_fence'::regnamespace;
+    END IF;
+    IF FOUND THEN
+        PERFORM quorate.refuse_ours();
     END IF;
 END $$;
 
