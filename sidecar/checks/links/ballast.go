@@ -46,7 +46,7 @@ func try(ctx context.Context, peers Peers, r *linkspb.TryRequest) *linkspb.TryRe
 		if err != nil {
 			<-ctx.Done() // so that every region which is slow is measured for the same time
 		}
-		return max(peers.Delivered(region), before) - before, err // the count begins anew if the region has moved
+		return max(peers.Delivered(region), before) - before, err // the count restarts at zero if the region has moved
 	}).All {
 		if reply.Delivered[sent.Region] = sent.Value; sent.Err == nil {
 			reply.Reached = append(reply.Reached, sent.Region)
