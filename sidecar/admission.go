@@ -61,14 +61,14 @@ func (p *process) renewRules(ctx context.Context) {
 	}
 }
 
-// linesToShare returns the lines of pg_hba.conf that a new region needs.
-func (p *process) linesToShare(ctx context.Context) []string {
+// linesToShare returns the lines of pg_hba.conf and of pg_ident.conf that a new region needs.
+func (p *process) linesToShare(ctx context.Context) (hba, ident []string) {
 	if !p.cfg.Current().EnforcePgHBA {
-		return nil
+		return nil, nil
 	}
 	rules, err := p.gateway.Local().Rules(ctx)
 	if err != nil {
-		return nil // HEALTH names the new region if it admits no other machine
+		return nil, nil // HEALTH names the new region if it admits no other machine
 	}
 	return rules.Shared()
 }

@@ -52,14 +52,23 @@ func (in *initial) tellAdmission(log io.Writer) {
 	fmt.Fprintln(log, "-- to limit that, add a line for your applications in every region, and run: paxosctl cluster set enforce_pg_hba=true")
 }
 
-// tellLackingLines prints those of the cluster's lines that this server does not have.
-func (in *initial) tellLackingLines(log io.Writer, theirs []string) {
-	own := in.rules.Shared()
+// tellLackingLines prints those of the cluster's lines of pg_hba.conf and pg_ident.conf that this server does not have.
+func (in *initial) tellLackingLines(log io.Writer, hbaLines, identLines []string) {
+	ownLines, _ := in.rules.Shared()
+	tellMissing(log, "pg_hba.conf lacks these lines of the cluster, and decides about the applications when this region leads", hbaLines, ownLines)
+	var ownMappings []string // also those to which no line refers yet
+	for _, m := range in.rules.Mappings {
+		ownMappings = append(ownMappings, m.String())
+	}
+	tellMissing(log, "pg_ident.conf lacks these lines, to which the cluster's pg_hba.conf refers with map=", identLines, ownMappings)
+}
+
+func tellMissing(log io.Writer, heading string, theirs, own []string) {
 	lacking := slices.DeleteFunc(slices.Clone(theirs), func(line string) bool { return slices.Contains(own, line) })
 	if len(lacking) == 0 {
 		return
 	}
-	fmt.Fprintln(log, "-- pg_hba.conf lacks these lines of the cluster, and decides about the applications when this region leads. Add them as the other regions have them, and reload:")
+	fmt.Fprintf(log, "-- %s. Add them as the other regions have them, and reload:\n", heading)
 	for _, line := range lacking {
 		fmt.Fprintln(log, "--  ", line)
 	}

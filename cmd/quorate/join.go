@@ -165,7 +165,7 @@ func (j *joiner) run(cmd *cobra.Command) error {
 		if err := tellLacking(log, lacking); err != nil {
 			return err
 		}
-		j.tellLackingLines(log, reply.HbaLines)
+		j.tellLackingLines(log, reply.HbaLines, reply.IdentLines)
 	}
 	if err := j.makeDirectory(); err != nil {
 		return err

@@ -24,8 +24,8 @@ type Enrollment struct {
 	Database string // name of the replicated one; empty in a witness
 	// TransactionID returns the id that a server must reach before it can lead; 0 if that is not known.
 	TransactionID func() uint64
-	// HBALines returns the lines of pg_hba.conf that every region should have. It may be nil.
-	HBALines func(context.Context) []string
+	// HBALines returns the lines of pg_hba.conf and of pg_ident.conf that every region should have. It may be nil.
+	HBALines func(context.Context) (hba, ident []string)
 }
 
 // enrollWithin bounds one call.
@@ -63,7 +63,7 @@ func (e *Enrollment) Enroll(ctx context.Context, req *sidecarpb.EnrollRequest) (
 		reply.TransactionId = e.TransactionID()
 	}
 	if e.HBALines != nil && a.key == "" {
-		reply.HbaLines = e.HBALines(ctx)
+		reply.HbaLines, reply.IdentLines = e.HBALines(ctx)
 	}
 	if a.key != "" {
 		reply.Certificate, err = base64.StdEncoding.DecodeString(record.Region(a.name).Invitation.Certificate)

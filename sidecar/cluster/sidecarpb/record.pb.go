@@ -462,6 +462,7 @@ type EnrollReply struct {
 	Settings      []byte                 `protobuf:"bytes,5,opt,name=settings,proto3" json:"settings,omitempty"`                                 // YAML: what is not in the record, but should be the same in all regions
 	TransactionId uint64                 `protobuf:"varint,6,opt,name=transaction_id,json=transactionId,proto3" json:"transaction_id,omitempty"` // that the region's server must reach before it can lead; 0: not known
 	HbaLines      []string               `protobuf:"bytes,7,rep,name=hba_lines,json=hbaLines,proto3" json:"hba_lines,omitempty"`                 // of the answering region, that concern the clients of gateways; none unless enforce_pg_hba is on
+	IdentLines    []string               `protobuf:"bytes,8,rep,name=ident_lines,json=identLines,proto3" json:"ident_lines,omitempty"`           // of its pg_ident.conf, to which these refer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -545,6 +546,13 @@ func (x *EnrollReply) GetHbaLines() []string {
 	return nil
 }
 
+func (x *EnrollReply) GetIdentLines() []string {
+	if x != nil {
+		return x.IdentLines
+	}
+	return nil
+}
+
 var File_record_proto protoreflect.FileDescriptor
 
 const file_record_proto_rawDesc = "" +
@@ -583,7 +591,7 @@ const file_record_proto_rawDesc = "" +
 	"\rEnrollRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
-	"public_key\x18\x02 \x01(\fR\tpublicKey\"\xdd\x01\n" +
+	"public_key\x18\x02 \x01(\fR\tpublicKey\"\xfe\x01\n" +
 	"\vEnrollReply\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06record\x18\x02 \x01(\tR\x06record\x12 \n" +
@@ -591,7 +599,9 @@ const file_record_proto_rawDesc = "" +
 	"\bdatabase\x18\x04 \x01(\tR\bdatabase\x12\x1a\n" +
 	"\bsettings\x18\x05 \x01(\fR\bsettings\x12%\n" +
 	"\x0etransaction_id\x18\x06 \x01(\x04R\rtransactionId\x12\x1b\n" +
-	"\thba_lines\x18\a \x03(\tR\bhbaLines2\xb9\x02\n" +
+	"\thba_lines\x18\a \x03(\tR\bhbaLines\x12\x1f\n" +
+	"\vident_lines\x18\b \x03(\tR\n" +
+	"identLines2\xb9\x02\n" +
 	"\aRecords\x12L\n" +
 	"\x04Read\x12\".quorate.sidecar.ReadRecordRequest\x1a .quorate.sidecar.ReadRecordReply\x12P\n" +
 	"\aPropose\x12%.quorate.sidecar.ProposeRecordRequest\x1a\x1e.quorate.sidecar.RecordChanges\x12F\n" +

@@ -125,12 +125,19 @@ func some(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// Shared returns the lines that concern the clients of gateways, and that each region should therefore have.
-func (r *Rules) Shared() (lines []string) {
+// Shared returns the lines that concern the clients of gateways, and that each region should therefore have. mappings
+// has the lines of pg_ident.conf to which they refer.
+func (r *Rules) Shared() (lines, mappings []string) {
+	used := map[string]bool{}
 	for _, l := range r.Lines {
 		if l.IsForOthers() || !l.Method.TakesSCRAM() && (l.Method != hba.Peer || l.Map != "") {
-			lines = append(lines, l.String())
+			lines, used[l.Map] = append(lines, l.String()), true
 		}
 	}
-	return lines
+	for _, m := range r.Mappings {
+		if used[m.Map] {
+			mappings = append(mappings, m.String())
+		}
+	}
+	return lines, mappings
 }

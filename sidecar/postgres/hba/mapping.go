@@ -9,6 +9,15 @@ type Mapping struct {
 	Quoted            []string // as in Line
 }
 
+// String returns the line as pg_ident.conf needs it.
+func (m Mapping) String() string {
+	role := Quote(m.Role)
+	if len(m.Quoted) > 0 && role == m.Role { // without its quotes, the name would stand for many roles
+		role = `"` + role + `"`
+	}
+	return Quote(m.Map) + " " + Quote(m.System) + " " + role
+}
+
 // Maps reports whether a map lets the holder of a name log in as a role. Without a map, the two must be equal. An
 // error is an *UndecidedError.
 func (r *Rules) Maps(mapName, holder, role string, facts Facts) (bool, error) {
