@@ -74,7 +74,7 @@ func TestOwnLineDecides(t *testing.T) {
 	client := all.dsn("r2", "client:secret", "")
 
 	t.Run("both ports, and reused sessions", func(t *testing.T) {
-		all.admit(t, "host all trusted 127.9.0.0/24 reject", "hostssl app +boss 127.9.0.0/24 trust", "host all single all pam")
+		all.admit(t, "host all trusted 127.9.0.0/24 reject", "hostssl app +boss 127.9.0.0/24 trust", "host all single all radius radiusservers=127.0.0.1 radiussecrets=unused")
 		for _, dsn := range []string{client, all.dsn("r1", "client:secret", ""), all.readDSN("r2", "client:secret")} {
 			expectFrom(t, away, dsn, "")
 			expectFrom(t, "127.8.0.7", dsn, `no pg_hba.conf entry for host "127.8.0.7", user "client", database "app", SSL encryption`)
@@ -85,7 +85,7 @@ func TestOwnLineDecides(t *testing.T) {
 		expectFrom(t, away, client+"replication=on", "no pg_hba.conf entry for replication")
 		expectFrom(t, away, all.dsn("r2", "postgres:secret", ""), "no pg_hba.conf entry") // a superuser is in no group
 		expectFrom(t, away, all.dsn("r2", "trusted:secret", ""), "pg_hba.conf rejects connection")
-		expectFrom(t, away, all.dsn("r2", "single:secret", ""), "pg_hba.conf line 3 asks for PAM")
+		expectFrom(t, away, all.dsn("r2", "single:secret", ""), "pg_hba.conf line 3 asks for RADIUS")
 	})
 
 	t.Run("what the server has not loaded does not count", func(t *testing.T) {
