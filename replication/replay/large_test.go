@@ -13,8 +13,8 @@ func TestLargeRowsAmongSmallOnes(t *testing.T) {
 	r := rand.New(rand.NewPCG(seed, 0))
 	p := newPair(t)
 	tables := []string{"keyed", "twice", "keyless"}
-	p.both(`CREATE TABLE keyed (id int PRIMARY KEY, n int, v text COMPRESSION lz4)`, `CREATE TABLE twice (LIKE keyed INCLUDING ALL, UNIQUE (n, id))`,
-		`CREATE TABLE keyless (LIKE keyed INCLUDING COMPRESSION)`, `ALTER TABLE keyless REPLICA IDENTITY FULL`)
+	p.both(`CREATE TABLE keyed (id int PRIMARY KEY, n int, v text)`, `CREATE TABLE twice (LIKE keyed INCLUDING ALL, UNIQUE (n, id))`,
+		`CREATE TABLE keyless (LIKE keyed)`, `ALTER TABLE keyless REPLICA IDENTITY FULL`)
 	s := p.connect()
 	values := []string{"NULL", "'small'", "'little'", fmt.Sprintf(`repeat('\''x', %d)`, runBytesMax/3+1)}
 	for range 4 {
