@@ -133,7 +133,8 @@ DECLARE
     complete boolean := true;
 BEGIN
     IF thorough THEN
-        suspects := ARRAY(SELECT c.oid FROM pg_class c WHERE c.oid >= 16384 AND c.relkind IN ('r', 'm') AND NOT (c.relhastriggers OR c.relhasindex)
+        -- CASE keeps the planner from the index on oid, which may fetch a page for each relation.
+        suspects := ARRAY(SELECT c.oid FROM pg_class c WHERE CASE WHEN c.oid >= 16384 THEN c.relkind IN ('r', 'm') AND NOT (c.relhastriggers OR c.relhasindex) END
                           UNION SELECT u.relation FROM quorate.unsent u ORDER BY 1);
     ELSE
         suspects := ARRAY(SELECT c.oid FROM (
