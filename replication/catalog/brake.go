@@ -73,9 +73,12 @@ func FitBrakes(ctx context.Context, conn *pgx.Conn, on bool) (switched bool, lef
 
 // misfitted returns the oids of the fenced tables that lack the brake or its event INSERT, or should not have it.
 // With the brake off it follows the dependencies of the trigger's function, and so reads no other table.
+// The first OFFSET 0 keeps the planner from the index on classid, by which it would read the rows of all triggers.
 func misfitted(ctx context.Context, conn *pgx.Conn, on bool) ([]string, error) {
-	query := `SELECT t.tgrelid::text FROM pg_depend d, LATERAL (SELECT t.tgrelid FROM pg_trigger t WHERE t.oid = d.objid AND t.tgname = 'quorate_brake' OFFSET 0) t
-		WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = 'quorate_fence.brake()'::regprocedure AND d.classid = 'pg_trigger'::regclass`
+	query := `SELECT t.tgrelid::text FROM (SELECT d.classid, d.objid FROM pg_depend d
+			WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = 'quorate_fence.brake()'::regprocedure OFFSET 0) d,
+		LATERAL (SELECT t.tgrelid FROM pg_trigger t WHERE t.oid = d.objid AND t.tgname = 'quorate_brake' OFFSET 0) t
+		WHERE d.classid = 'pg_trigger'::regclass`
 	if on {
 		query = `SELECT c.oid::text FROM pg_class c JOIN pg_trigger fence ON fence.tgrelid = c.oid AND fence.tgname = 'quorate_fence'
 			WHERE c.relkind = 'r' AND EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgname = 'quorate_brake' AND t.tgtype & 4 <> 0) <> (c.relpersistence = 'p')`
