@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
+	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -76,6 +77,8 @@ log_disconnections = 0
 	}
 	p.cmd = exec.Command("pgbouncer", args...)
 	p.cmd.Stderr = os.Stderr
+	// Linux shares the processors out by session. Each sidecar has its own, so PgBouncer must not share that of the clients.
+	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := p.cmd.Start(); err != nil {
 		return nil, err
 	}
