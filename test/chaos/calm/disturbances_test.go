@@ -228,7 +228,7 @@ func chownAsBefore(path string, info fs.FileInfo) error {
 
 func touch(path string, _ fs.FileInfo) error { return os.Chtimes(path, time.Now(), time.Now()) }
 
-// rewrite puts a new file with equal contents in the place of one.
+// rewrite replaces a file by a new one with equal contents.
 func rewrite(path string, info fs.FileInfo) error {
 	contents, err := os.ReadFile(path)
 	if err != nil {
