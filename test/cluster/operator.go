@@ -90,39 +90,57 @@ func (c *Cluster) HandOverShard(shard, to string, flags ...string) string {
 	return out
 }
 
-// AnsweredLate matches the refusal of a command, before it has changed anything, because a region that runs took
+// answeredLate matches the refusal of a command, before it has changed anything, because a region that runs took
 // longer to answer than the leader waits. Several clusters that share two processors cause that.
-var AnsweredLate = regexp.MustCompile(`(cannot lead: does not answer: |does not show its region.yaml \()(context deadline exceeded|timed out)|do not answer, or run a version that knows no shards`)
+var answeredLate = regexp.MustCompile(`(cannot lead: does not answer: |does not show its region.yaml \()(context deadline exceeded|timed out)|do not answer, or run a version that knows no shards`)
 
-// RepeatsMax bounds how often a test repeats a command.
-const RepeatsMax = 2
+// repeatsMax bounds how often a test repeats a command.
+const repeatsMax = 2
 
-// once runs a command after its precondition. A failure fails the test, as it would stop an operator, unless
-// one of the two reasons below explains it. No precondition can rule these out.
-func (c *Cluster) once(precondition func(), args []string) string {
-	c.t.Helper()
+// Once runs a command after its precondition, and returns its output. A failure fails the test, as it would stop an
+// operator, unless a region has answered late, or excuse names another reason that no precondition can rule out. excuse may be nil.
+func Once(t testing.TB, precondition func(), command func() (string, error), excuse func() string) string {
+	t.Helper()
 	for repeats := 0; ; repeats++ {
 		precondition()
-		before := c.handBacks()
-		out, err := c.Paxosctl(args...)
+		out, err := command()
 		if err == nil {
 			return out
 		}
-		failure := fmt.Sprintf("paxosctl %s: %v: %s", strings.Join(args, " "), err, out)
+		t.Logf("%v: %s", err, out)
+		var reason string
 		switch {
-		case repeats == RepeatsMax:
-			c.t.Fatal(failure)
-		case AnsweredLate.MatchString(out):
-			c.t.Logf("repeated, because a region answered late: %s", failure)
-		default:
-			c.t.Log(failure)
-			precondition() // A hand-back is logged only when its region takes writes.
-			if !c.handsBackAfter(before) {
-				c.t.Fatal(failure)
-			}
-			c.t.Log("repeated, because a shard went back to its preferred region meanwhile")
+		case repeats == repeatsMax:
+		case answeredLate.MatchString(out):
+			reason = "a region answered late"
+		case excuse != nil:
+			reason = excuse()
 		}
+		if reason == "" {
+			t.Fatalf("%v: %s", err, out)
+		}
+		t.Logf("repeated, because %s", reason)
 	}
+}
+
+// once is Once for paxosctl, in a cluster whose shards may have preferred regions.
+func (c *Cluster) once(precondition func(), args []string) string {
+	c.t.Helper()
+	var before int
+	return Once(c.t, precondition, func() (string, error) {
+		before = c.handBacks()
+		out, err := c.Paxosctl(args...)
+		if err != nil {
+			err = fmt.Errorf("paxosctl %s: %w", strings.Join(args, " "), err)
+		}
+		return out, err
+	}, func() string {
+		precondition() // A hand-back is logged only when its region takes writes.
+		if !c.handsBackAfter(before) {
+			return ""
+		}
+		return "a shard went back to its preferred region meanwhile"
+	})
 }
 
 // handBacks counts the transfers that the sidecars have made by themselves, to a preferred region.

@@ -305,17 +305,10 @@ func (s *site) awaitProbe(r *region, path string) {
 // that was refused because a region answered late.
 func (s *site) transfer(from, to *region) {
 	s.t.Helper()
-	for repeats := 0; ; repeats++ {
-		s.awaitSuccessor(from, to)
+	cluster.Once(s.t, func() { s.awaitSuccessor(from, to) }, func() (string, error) {
 		out, err := s.paxosctl(from, "leader", "transfer", "--to", to.name).CombinedOutput()
-		if err == nil {
-			break
-		}
-		if repeats == cluster.RepeatsMax || !cluster.AnsweredLate.Match(out) {
-			s.t.Fatalf("transfer to %s: %v\n%s", to.name, err, out)
-		}
-		s.t.Logf("repeated, because a region answered late: %s", out)
-	}
+		return string(out), err
+	}, nil)
 	s.awaitProbe(to, "/leader")
 }
 
