@@ -185,7 +185,7 @@ func (g game) start(t *testing.T) *run {
 	}
 	if *withPoints {
 		if o.Quorate == "" {
-			o.Quorate = buildOverlay(t, t.TempDir())
+			o.Quorate = mutations(t).BuildSidecar()
 		}
 		o.PostgresBin = buildServers(t)
 	}

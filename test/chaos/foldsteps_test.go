@@ -28,7 +28,7 @@ func startWithPoints(t *testing.T, regions int) *run {
 	o := options()
 	o.Regions = regions
 	if o.Quorate = cmp.Or(*quorate, os.Getenv(cluster.DaemonVariable)); o.Quorate == "" {
-		o.Quorate = buildOverlay(t, t.TempDir())
+		o.Quorate = mutations(t).BuildSidecar()
 	}
 	return startUnderFaults(t, o)
 }

@@ -3,14 +3,12 @@ package chaos
 import (
 	"cmp"
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -35,7 +33,6 @@ var (
 	broken = regexp.MustCompile(`promises broken:\s+(?:[\d.a-zµ]+)\s+(.*)`)
 	fatal  = regexp.MustCompile(`(?m)^\s+(\w+\.go):(\d+): (.*)$`)
 	figure = regexp.MustCompile(`\b\d[\w.]*`)
-	kept   = regexp.MustCompile(`logs are kept in (\S+)|logs in (\S+)\)`)
 )
 
 // attemptsForFaults is how often a run is begun whose faults do not come about, as on a busy machine.
@@ -52,13 +49,13 @@ func TestMutants(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	binary := buildOverlay(t, t.TempDir())
+	changed := mutations(t)
+	binary := changed.BuildSidecar()
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
 	tests := map[string]string{} // binaries by their package's directory
-	dir := t.TempDir()
 	command := func(ctx context.Context, w way, length time.Duration) *exec.Cmd {
 		own := []string{"-test.v", "-test.timeout=9m", "-chaos.quorate=" + binary, "-chaos.directed", "-chaos.within=" + withinForMutants().String()}
 		switch {
@@ -70,10 +67,7 @@ func TestMutants(t *testing.T) {
 		}
 		directory, name, _ := strings.Cut(w.test, " ")
 		if tests[directory] == "" {
-			// In a subtest, because a test that has failed builds nothing.
-			if !t.Run("build "+directory, func(t *testing.T) { tests[directory] = buildTests(t, dir, directory) }) {
-				t.FailNow()
-			}
+			tests[directory] = changed.Build(filepath.Base(directory)+".test", "test", "-c", "quorate/"+directory)
 		}
 		// Only the first failure is reported, and each further subtest might wait for a timeout of its own.
 		cmd := exec.CommandContext(ctx, tests[directory], "-test.v", "-test.failfast", "-test.timeout=9m", "-test.run=^"+strings.ReplaceAll(name, "/", "$/^")+"$")
@@ -86,15 +80,15 @@ func TestMutants(t *testing.T) {
 	// What tests say without a bug too, save for its figures, is no failure. The line that a
 	// message names does not always tell, because it may be that of a helper's caller.
 	usual := map[way]map[string]bool{}
-	playOnce := func(number int, w way) (noticed string, took time.Duration) {
+	playOnce := func(mutant string, w way) (noticed string, took time.Duration) {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 		defer cancel()
 		length := 70 * time.Second
-		if number == 0 {
+		if mutant == "" {
 			length = cmp.Or(*duration, length)
 		}
 		cmd := command(ctx, w, length)
-		cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%d", mutantVariable, number), cluster.DaemonVariable+"="+binary)
+		cmd.Env = append(os.Environ(), overlay.MutantVariable+"="+mutant, cluster.DaemonVariable+"="+binary)
 		begun := time.Now()
 		out, err := cmd.CombinedOutput()
 		took = time.Since(begun).Round(time.Second)
@@ -108,10 +102,10 @@ func TestMutants(t *testing.T) {
 			}
 			return "", took
 		}
-		if *keep || number == 0 {
+		if *keep || mutant == "" {
 			t.Logf("%s:\n%s", w, out)
 		} else {
-			removeKeptLogs(string(out))
+			overlay.RemoveKeptLogs(out)
 		}
 		if m := broken.FindStringSubmatch(string(out)); m != nil {
 			return m[1], took
@@ -124,9 +118,9 @@ func TestMutants(t *testing.T) {
 		return fmt.Sprintf("%v: %.300s", err, out), took
 	}
 	// A run whose faults did not come about has shown nothing, with a bug or without.
-	play := func(number int, w way) (noticed string, took time.Duration) {
+	play := func(mutant string, w way) (noticed string, took time.Duration) {
 		for range attemptsForFaults {
-			if noticed, took = playOnce(number, w); !strings.HasPrefix(noticed, noFault) {
+			if noticed, took = playOnce(mutant, w); !strings.HasPrefix(noticed, noFault) {
 				break
 			}
 		}
@@ -134,14 +128,14 @@ func TestMutants(t *testing.T) {
 	}
 	clean := map[way]bool{} // whether nothing is noticed without a bug
 	caught, played := 0, 0
-	for i, m := range mutants {
+	for _, m := range mutants {
 		if !wanted.MatchString(m.name) {
 			continue
 		}
 		rows, ways := "", m.ways()
 		for _, w := range ways {
 			if _, tried := clean[w]; !tried {
-				noticed, took := play(0, w)
+				noticed, took := play("", w)
 				if clean[w] = noticed == ""; clean[w] {
 					t.Logf("%s: nothing without a bug (%v)", w, took)
 				} else {
@@ -152,7 +146,7 @@ func TestMutants(t *testing.T) {
 				continue
 			}
 			played++
-			noticed, took := play(i+1, w)
+			noticed, took := play(m.name, w)
 			if noticed == "" || strings.HasPrefix(noticed, noFault) {
 				t.Errorf("%s: not noticed by %s within %v: %s", m.name, w, took, cmp.Or(noticed, m.breaks))
 				continue
@@ -179,29 +173,6 @@ func withinForMutants() time.Duration {
 		}
 	})
 	return d
-}
-
-// removeKeptLogs removes the directories that the output of a failed test names. Most are in memory, which the clusters of
-// some dozen mutants would fill.
-func removeKeptLogs(output string) {
-	for _, m := range kept.FindAllStringSubmatch(output, -1) {
-		dir := m[1] + m[2]
-		if name := filepath.Base(dir); strings.HasPrefix(name, "quorate-cluster-") || strings.HasPrefix(name, "quorate-upgrade-") {
-			os.RemoveAll(dir)
-		}
-	}
-}
-
-func TestKeptLogsAreRemovedWhereverTheyAre(t *testing.T) {
-	parent := t.TempDir()
-	ours, other := filepath.Join(parent, "quorate-cluster-1"), filepath.Join(parent, "other")
-	if err := errors.Join(os.Mkdir(ours, 0o700), os.Mkdir(other, 0o700)); err != nil {
-		t.Fatal(err)
-	}
-	removeKeptLogs("logs are kept in " + ours + "\nlogs are kept in " + other + "\n")
-	if left, err := filepath.Glob(filepath.Join(parent, "*")); err != nil || !slices.Equal(left, []string{other}) {
-		t.Errorf("%v are left, and only %s should be: %v", left, other, err)
-	}
 }
 
 // featuresOfRows are those of the rounds for a mutant that names none: the workloads that write rows.
@@ -299,10 +270,10 @@ func needRelease(t *testing.T, why string) {
 }
 
 // TestOverlay checks that every change of the table still fits the sources.
-func TestOverlay(t *testing.T) { changes(t) }
+func TestOverlay(t *testing.T) { mutations(t) }
 
 // TestOverlayCompiles builds a sidecar with these changes.
 func TestOverlayCompiles(t *testing.T) {
 	needRelease(t, "builds a second sidecar")
-	buildOverlay(t, t.TempDir())
+	mutations(t).BuildSidecar()
 }

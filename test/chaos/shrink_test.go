@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"quorate/test/overlay"
 )
 
 var shrinkFor = flag.Duration("chaos.shrink", 0, "after a failure, begin runs with fewer features for so long, to find the shortest set that still fails")
@@ -60,7 +62,7 @@ func reportShortest(t *testing.T, failed game, after time.Duration) {
 			return false
 		}
 		t.Logf("fails with %v", on)
-		removeKeptLogs(output)
+		overlay.RemoveKeptLogs([]byte(output))
 		output = out
 		return true
 	})

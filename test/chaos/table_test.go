@@ -18,7 +18,6 @@ type mutant struct {
 	tests    []string
 }
 
-// mutants are numbered by their place, from 1.
 var mutants = slices.Concat(mutantsOfOneLog, mutantsOfShards, mutantsOfContinuity, mutantsOfEarlyCommits, mutantsOfLargeBatches, mutantsOfPieces, mutantsOfTheArchive, mutantsOfRestores, mutantsOfTheFeed, mutantsOfSlots, mutantsOfMembers, mutantsOfSuccession, mutantsOfDifferences, mutantsOfBuildsAhead, mutantsOfKeptSessions, mutantsOfProfiles, mutantsOfLogins, mutantsOfPlans, mutantsOfDisks, mutantsOfDatabases, mutantsOfTemporaryObjects, mutantsOfMisfits, mutantsOfValues, mutantsOfMerges, mutantsOfPrefetch, mutantsOfShortCuts)
 
 var mutantsOfOneLog = []mutant{

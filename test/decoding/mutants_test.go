@@ -23,7 +23,7 @@ var mutants = []struct {
 	name    string
 	finding string
 	edits   []overlay.Edit
-	objects []overlay.Edit // See overlay.ApplySQL.
+	objects []overlay.Edit // See overlay.Mutant.
 }{
 	{
 		name: "discarded snapshot", finding: lostValue,

@@ -22,7 +22,7 @@ type mutant struct {
 	seed      uint64 // The search begins at this seed of the short form, which has the dimension.
 	failure   string // The report of the failure matches this expression.
 	edits     []overlay.Edit
-	objects   []overlay.Edit // See overlay.ApplySQL.
+	objects   []overlay.Edit // See overlay.Mutant.
 }
 
 // mutations applies all mutants to the sources.

@@ -38,7 +38,7 @@ var mutants = []mutant{
 		edits: []overlay.Edit{
 			edit("replication/verify/unsettled.go", "\tif t.Only {\n", "\tif ON || t.Only {\n"),
 			edit("replication/verify/tables.go", "\trows, _ := conn.Query(ctx, tablesQuery,",
-				"\ttablesQuery := tablesQuery\n\tif ON {\n\t\ttablesQuery = replaced(tablesQuery, \"OR d.strategy = 'h' AND\", \"OR true OR\")\n\t}\n\trows, _ := conn.Query(ctx, tablesQuery,"),
+				"\ttablesQuery := tablesQuery\n\tif ON {\n\t\ttablesQuery = mutatedText(tablesQuery, \"OR d.strategy = 'h' AND\", \"OR true OR\")\n\t}\n\trows, _ := conn.Query(ctx, tablesQuery,"),
 		},
 	},
 }

@@ -16,7 +16,7 @@ var mutants = []struct {
 	name       string
 	among      func(try) bool // Only such tries can show the fault.
 	difference string         // A difference of the short form matches this expression.
-	edit       overlay.Edit   // See overlay.ApplySQL.
+	edit       overlay.Edit   // See overlay.Mutant.
 }{
 	{
 		"the index build of any partition counts", func(t try) bool { return t.layout == partitions },

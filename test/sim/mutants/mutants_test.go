@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"runtime"
 	"strconv"
@@ -39,30 +38,20 @@ const (
 
 var tables = []string{"table_test.go", "shards_test.go", "databases_test.go", "pieces_test.go", "recovery_test.go", "outages_test.go"}
 
-func variable(i int) string { return fmt.Sprintf("mutant%d", i) }
-
-// applyMutants applies every bug of the table, and returns the changes with the declarations
-// of the bugs' switches.
-func applyMutants(t *testing.T) (o *overlay.Overlay, switches string) {
+// mutations applies every bug of the table, each behind its switch.
+func mutations(t *testing.T) *overlay.Mutants {
 	t.Helper()
-	o = overlay.New(t, root)
-	for i, m := range table {
-		switches += fmt.Sprintf("\t%s = os.Getenv(\"QUORATE_MUTANT\") == \"%d\"\n", variable(i), i)
-		for _, e := range m.edits {
-			o.Apply(m.name, overlay.Edit(e), variable(i))
-		}
+	var all []overlay.Mutant
+	for _, m := range table {
+		all = append(all, overlay.Mutant{Name: m.name, Edits: overlay.Edits(m.edits)})
 	}
-	return o, switches
+	return overlay.WithMutants(t, root, all)
 }
 
-// buildMutants builds the simulator with every bug of the table in it, each
-// switched on by its number in the environment.
-func buildMutants(t *testing.T, dir string) string {
+// buildSimulator returns the simulator with all these bugs in it.
+func buildSimulator(t *testing.T) string {
 	t.Helper()
-	o, switches := applyMutants(t)
-	binary := filepath.Join(dir, "sim.test")
-	o.Build(dir, fmt.Sprintf("import \"os\"\n\nvar (\n%s)\n", switches), binary, "test", "-c", "quorate/test/sim")
-	return binary
+	return mutations(t).Build("sim.test", "test", "-c", "quorate/test/sim")
 }
 
 // verdict is the simulator's result for a mutant.
@@ -74,8 +63,8 @@ type verdict struct {
 
 var failedSeed = regexp.MustCompile(`(?m)seed (\d+): (.*)$`)
 
-func run(binary string, number int, from uint64, n int) (verdict, error) {
-	test := table[number].test
+func run(binary string, m mutant, from uint64, n int) (verdict, error) {
+	test := m.test
 	if test == "" {
 		test = "TestSafetyUnderFaults"
 	}
@@ -83,14 +72,14 @@ func run(binary string, number int, from uint64, n int) (verdict, error) {
 	defer cancel()
 	c := exec.CommandContext(ctx, binary, "-test.run", "^"+test+"$", "-test.timeout", "19m",
 		fmt.Sprintf("-sim.from=%d", from), fmt.Sprintf("-sim.seeds=%d", n), "-sim.first", "-sim.shrink=false", "-sim.coverage=false")
-	c.Env = append(os.Environ(), fmt.Sprintf("QUORATE_MUTANT=%d", number), "GOMAXPROCS=1")
+	c.Env = append(os.Environ(), overlay.MutantVariable+"="+m.name, "GOMAXPROCS=1")
 	out, err := c.CombinedOutput()
 	if err == nil {
 		return verdict{}, nil
 	}
-	if m := failedSeed.FindStringSubmatch(string(out)); m != nil {
-		seed, _ := strconv.ParseUint(m[1], 10, 64)
-		return verdict{caught: true, seed: seed, why: m[2]}, nil
+	if failed := failedSeed.FindStringSubmatch(string(out)); failed != nil {
+		seed, _ := strconv.ParseUint(failed[1], 10, 64)
+		return verdict{caught: true, seed: seed, why: failed[2]}, nil
 	}
 	return verdict{}, fmt.Errorf("%w\n%.2000s", err, out)
 }
@@ -99,17 +88,17 @@ func run(binary string, number int, from uint64, n int) (verdict, error) {
 // is brief, that the result compiles.
 func TestMutantsApply(t *testing.T) {
 	if skip.Brief() {
-		applyMutants(t)
+		mutations(t)
 		return
 	}
-	buildMutants(t, t.TempDir())
+	buildSimulator(t)
 }
 
 // TestMutants checks that the simulator catches every bug of the table.
 func TestMutants(t *testing.T) {
 	skip.Unless(t, skip.Release)
 	skip.Needs(t, "a second simulator")
-	binary := buildMutants(t, t.TempDir())
+	binary := buildSimulator(t)
 	verdicts := make([]verdict, len(table))
 	var waiting sync.WaitGroup
 	room := make(chan struct{}, runtime.GOMAXPROCS(0))
@@ -128,11 +117,11 @@ func TestMutants(t *testing.T) {
 			if !*all {
 				from, n = m.seed, window
 			}
-			v, err := run(binary, i, from, n)
+			v, err := run(binary, m, from, n)
 			if err == nil && !v.caught && !*all {
 				t.Logf("%s: no longer caught by seeds %d to %d; make mutants records new ones", m.name, from, from+uint64(n)-1)
 				from, n = 1, again
-				v, err = run(binary, i, from, n)
+				v, err = run(binary, m, from, n)
 			}
 			verdicts[i] = v
 			switch {
