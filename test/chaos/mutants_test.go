@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/test/cluster"
 	"quorate/test/overlay"
 	"quorate/test/skip"
@@ -129,7 +130,7 @@ func TestMutants(t *testing.T) {
 	clean := map[way]bool{} // whether nothing is noticed without a bug
 	caught, played := 0, 0
 	for _, m := range mutants {
-		if !wanted.MatchString(m.name) {
+		if !wanted.MatchString(m.name) || !m.fitsServer(t) {
 			continue
 		}
 		rows, ways := "", m.ways()
@@ -161,6 +162,18 @@ func TestMutants(t *testing.T) {
 		}
 	}
 	t.Logf("safeguards switched off: %d, noticed: %d", played, caught)
+}
+
+// fitsServer reports whether this PostgreSQL is new enough for the mutant. Otherwise a subtest says that it was not run.
+func (m mutant) fitsServer(t *testing.T) (fits bool) {
+	if m.since == 0 {
+		return true
+	}
+	t.Run(m.name, func(t *testing.T) {
+		postgrestest.Since(t, postgrestest.Start(t, nil), m.since)
+		fits = true
+	})
+	return fits
 }
 
 // withinForMutants is how long the runs of mutants wait for the cluster. Many mutants are noticed only when that time is over,

@@ -16,9 +16,10 @@ type mutant struct {
 	shards   int      // of these rounds; 0: one
 	features features // of these rounds; nil: those of featuresOfRows
 	tests    []string
+	since    int // the first major version of PostgreSQL on which the safeguard has work; 0: all
 }
 
-var mutants = slices.Concat(mutantsOfOneLog, mutantsOfShards, mutantsOfContinuity, mutantsOfEarlyCommits, mutantsOfLargeBatches, mutantsOfPieces, mutantsOfTheArchive, mutantsOfRestores, mutantsOfTheFeed, mutantsOfSlots, mutantsOfMembers, mutantsOfSuccession, mutantsOfDifferences, mutantsOfBuildsAhead, mutantsOfKeptSessions, mutantsOfProfiles, mutantsOfLogins, mutantsOfPlans, mutantsOfDisks, mutantsOfDatabases, mutantsOfTemporaryObjects, mutantsOfMisfits, mutantsOfValues, mutantsOfMerges, mutantsOfPrefetch, mutantsOfShortCuts)
+var mutants = slices.Concat(mutantsOfOneLog, mutantsOfShards, mutantsOfContinuity, mutantsOfEarlyCommits, mutantsOfLargeBatches, mutantsOfPieces, mutantsOfTheArchive, mutantsOfRestores, mutantsOfTheFeed, mutantsOfSlots, mutantsOfMembers, mutantsOfSuccession, mutantsOfDifferences, mutantsOfBuildsAhead, mutantsOfKeptSessions, mutantsOfProfiles, mutantsOfLogins, mutantsOfRights, mutantsOfPlans, mutantsOfDisks, mutantsOfDatabases, mutantsOfTemporaryObjects, mutantsOfMisfits, mutantsOfValues, mutantsOfMerges, mutantsOfPrefetch, mutantsOfShortCuts)
 
 var mutantsOfOneLog = []mutant{
 	{

@@ -20,4 +20,16 @@ var mutantsOfLogins = []mutant{
 		edits:  []edit{{"sidecar/postgres/admission/certificate.go", "\t\t\tif revoked.SerialNumber.Cmp(", "\t\t\tif !ON && revoked.SerialNumber.Cmp("}},
 		tests:  []string{"sidecar/gateway TestOwnLineDecides/certificates"},
 	},
+	{
+		name:   "a hidden reload raises no doubt",
+		breaks: "the gateway keeps older rules than the server has, and HEALTH says ok",
+		edits:  []edit{{"sidecar/postgres/admission/copy.go", "|| reloaded && v.changed", "|| !ON && reloaded && v.changed"}},
+		tests:  []string{"sidecar/postgres/admission TestChangesAroundAReload"},
+	},
+	{
+		name:   "every edit counts as a touch",
+		breaks: "the gateway follows an edit of pg_hba.conf that the server has not loaded",
+		edits:  []edit{{"sidecar/postgres/admission/copy.go", "&& p.agrees(r, &earlier.Rules) &&", "&& (ON || p.agrees(r, &earlier.Rules)) &&"}},
+		tests:  []string{"sidecar/postgres/admission TestChangesAroundAReload"},
+	},
 }

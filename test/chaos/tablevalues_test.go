@@ -50,4 +50,17 @@ var mutantsOfValues = []mutant{
 		objects: []edit{{"rewrites", "PERFORM quorate.refuse_repeated_writes(statement, kept);", "NULL;"}},
 		tests:   []string{defaultsWriting},
 	},
+	{
+		name:   "an invalid NOT NULL stays in force",
+		breaks: "a follower refuses the leader's older rows in a rewrite, and loads a new copy",
+		edits:  []edit{{"replication/replay/lift.go", "\tif pgversion.Major(a.s.conn.PgConn().ParameterStatus(\"server_version\")) < 18 {", "\tif ON || pgversion.Major(a.s.conn.PgConn().ParameterStatus(\"server_version\")) < 18 {"}},
+		tests:  []string{"replication/replay TestRowsBesideConstraintsThatAreNotValid"},
+		since:  18,
+	},
+	{
+		name:   "an invalid CHECK refuses a repaired row",
+		breaks: "paxosctl verify --repair cannot write a row that is older than the constraint",
+		edits:  []edit{{"replication/verify/repair.go", "\trows, _ := r.conn.Query(ctx, objectionsSQL, r.quoted())\n", "\tobjectionsSQL := objectionsSQL\n\tif ON {\n\t\tobjectionsSQL = mutatedText(objectionsSQL, \", relchecks = 0\", \"\")\n\t}\n\trows, _ := r.conn.Query(ctx, objectionsSQL, r.quoted())\n"}},
+		tests:  []string{"replication/verify TestRepairBesideConstraintsThatAreNotValid"},
+	},
 }
