@@ -89,6 +89,8 @@ func TestOwnLineDecides(t *testing.T) {
 	})
 
 	t.Run("what the server has not loaded does not count", func(t *testing.T) {
+		all.admit(t, "host all all 127.9.0.0/24 scram-sha-256")
+		expectFrom(t, away, client, "")
 		open := "host all all 127.8.0.0/24 scram-sha-256"
 		all.admit(t, open, "host all all nowhere scram-sha-265")
 		expectFrom(t, away, client, "")

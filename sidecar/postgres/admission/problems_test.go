@@ -49,7 +49,7 @@ func TestProblems(t *testing.T) {
 		{name: "a line for all addresses holds anyway", file: debian + "host all all all scram-sha-256", off: true},
 		{name: "no line for the sidecar", file: "local all all peer\nhost app shop 10.9.0.0/24 md5", want: "host app shop 127.0.0.1/32 scram-sha-256"},
 		{name: "a line that an earlier one hides", file: "host all all all reject\nhost app shop 10.9.0.0/24 md5"},
-		{name: "PAM", file: debian + "host all all all pam", want: "pg_hba.conf line 7 asks for PAM"},
+		{name: "ident", file: debian + "host all all all ident", want: "pg_hba.conf line 7 asks for ident"},
 		{name: "a name from the whole subject", file: debian + "hostssl all all all cert clientname=DN", want: "line 7 asks for clientname=DN"},
 		{name: "quotes", file: debian + `host "all" all all md5`, want: "line 7 has a keyword in quotes"},
 		{name: "quotes in a comment", file: debian + `host "app" all all md5 # "all"`},
