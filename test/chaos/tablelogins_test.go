@@ -6,13 +6,13 @@ var mutantsOfLogins = []mutant{
 		name:   "every client is in every network",
 		breaks: "a role that is limited to one network logs in from another",
 		edits:  []edit{{"sidecar/postgres/hba/match.go", "\t\tif (own[i]^network[i])&mask[i] != 0 {\n", "\t\tif !ON && (own[i]^network[i])&mask[i] != 0 {\n"}},
-		tests:  []string{"sidecar/gateway TestOwnLineDecides/both_ports"},
+		tests:  []string{"sidecar/gateway TestOwnLineDecides/both_ports,_and_reused_sessions"},
 	},
 	{
 		name:   "a file with an error counts",
 		breaks: "the gateway follows a pg_hba.conf that the server has not loaded",
 		edits:  []edit{{"sidecar/postgres/admission/copy.go", "if v.why(loadedAt) == nil {", "if ON || v.why(loadedAt) == nil {"}},
-		tests:  []string{"sidecar/gateway TestOwnLineDecides/what_the_server"},
+		tests:  []string{"sidecar/gateway TestOwnLineDecides/what_the_server_has_not_loaded_does_not_count"},
 	},
 	{
 		name:   "a revoked certificate counts",
