@@ -39,7 +39,13 @@ func TestFurtherDatabases(t *testing.T) {
 	}
 
 	postgrestest.Exec(t, own, "CREATE DATABASE old ENCODING 'SQL_ASCII' LOCALE 'C' TEMPLATE template0", "CREATE DATABASE wiki")
-	want(adopts, []string{"old", "shop", "wiki"}, "4 databases to replicate, and max_replication_slots = 6 limits it to 3", "database old: it has encoding SQL_ASCII")
+	tooLow := []string{"4 databases to replicate, and max_replication_slots = 6 limits it to 3"}
+	var originsApart bool // from version 18 on
+	must(t, own.QueryRow(ctx(t), "SELECT current_setting('max_active_replication_origins', true) IS NOT NULL").Scan(&originsApart))
+	if originsApart {
+		tooLow = append(tooLow, "4 databases to replicate, and max_active_replication_origins = 6 limits it to 3")
+	}
+	want(adopts, []string{"old", "shop", "wiki"}, append(tooLow, "database old: it has encoding SQL_ASCII")...)
 
 	postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('quorate_0000000000000001', 'pgoutput')")
 	postgrestest.Exec(t, shop, "SELECT pg_create_logical_replication_slot('quorate_0000000000000001_d0000000000000002', 'pgoutput')")
