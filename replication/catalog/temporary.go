@@ -22,7 +22,7 @@ import (
 // dropsTemporary is a condition on a, a row of pg_stat_activity: the session waits in a commit with the locks of such a
 // last one. That has locked a schema exclusively, and each relation that it has touched. Most replicated commits also
 // have a weaker lock on the fence, or a lock on something that all databases share. But some have not, such as
-// DISCARD TEMP with a REVOKE on a database. So no session is released unless it is isIdle or isAsleep too.
+// DISCARD TEMP with a REVOKE on a database before version 18. So no session is released unless it is isIdle or isAsleep too.
 const dropsTemporary = `(a.wait_event IS NOT DISTINCT FROM 'SyncRep' AND a.pid IN (
 	SELECT o.pid FROM (SELECT l.pid, l.database, l.relation, l.classid, bool_or(l.mode = 'AccessExclusiveLock') AS exclusive FROM pg_locks l
 		WHERE l.locktype IN ('relation', 'object') AND l.mode <> 'SIReadLock' AND l.pid IS NOT NULL GROUP BY 1, 2, 3, 4) o

@@ -94,11 +94,15 @@ func TestCommitWithTheLocksOfALastOne(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	statements := "DISCARD TEMP; REVOKE TEMP ON DATABASE postgres FROM PUBLIC"
+	if query[bool](t, own, "SELECT current_setting('server_version_num')::int >= 180000") {
+		statements = "DISCARD TEMP" // there REVOKE locks the database, which tells its commit from a last one
+	}
 	for _, terminatedBefore := range []bool{false, true} {
 		writer, outcome := postgrestest.Connect(t, server, "app"), make(chan error, 1)
 		postgrestest.Exec(t, writer, "SET synchronous_commit = local", "CREATE TEMP TABLE scratch ()", "SET synchronous_commit = on")
 		go func() {
-			_, err := writer.Exec(t.Context(), "DISCARD TEMP; REVOKE TEMP ON DATABASE postgres FROM PUBLIC")
+			_, err := writer.Exec(t.Context(), statements)
 			outcome <- err
 		}()
 		eventually.True(t, time.Minute, "the commit waits", func() bool { return query[int](t, own, waiting) == 1 })
