@@ -36,7 +36,7 @@ var mutants = []struct {
 	{
 		"the fence reads pg_roles as the client", func(t try) bool { return t.hardened },
 		`Quorate: 42501 permission denied for view pg_roles`,
-		overlay.Edit{File: "event_triggers", Before: "pg_catalog.has_table_privilege('pg_catalog.pg_authid', 'TRUNCATE')", After: "(SELECT rolsuper FROM pg_catalog.pg_roles WHERE rolname = current_user)"},
+		overlay.Edit{File: "event_triggers", Before: "pg_catalog.has_table_privilege('pg_catalog.pg_authid', 'TRUNCATE') THEN -- which", After: "(SELECT rolsuper FROM pg_catalog.pg_roles WHERE rolname = current_user) THEN -- which"},
 	},
 	{
 		"every ALTER SCHEMA waits for writers", func(t try) bool { return t.layout == migration },
