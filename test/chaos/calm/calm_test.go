@@ -61,7 +61,7 @@ type run struct {
 
 	rush atomic.Bool // all photographers write at once
 
-	// migrating keeps migrations apart from dumps and from REINDEX CONCURRENTLY. They would block each other in plain PostgreSQL too.
+	// migrating keeps migrations apart from dumps, ANALYZE and REINDEX CONCURRENTLY. They would block each other in plain PostgreSQL too.
 	migrating sync.Mutex
 }
 

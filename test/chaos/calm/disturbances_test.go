@@ -52,8 +52,8 @@ var (
 	ofLinks    = []kind{dipInRush, dipInRush, {"dip", dipLinks}, spellOfLoss, spellOfLoss, {"other route", changeRoute}}
 	ofMachines = []kind{
 		{"slow flushes", slowFlushes}, {"slow flushes", slowFlushes},
-		{"CHECKPOINT", statement("CHECKPOINT")}, {"VACUUM", statement("VACUUM")}, {"ANALYZE", statement("ANALYZE")},
-		{"REINDEX CONCURRENTLY", reindex}, {"reload", statement("SELECT pg_reload_conf()")},
+		{"CHECKPOINT", statement("CHECKPOINT")}, {"VACUUM", statement("VACUUM")}, {"ANALYZE", betweenMigrations("ANALYZE")},
+		{"REINDEX CONCURRENTLY", betweenMigrations("REINDEX TABLE CONCURRENTLY orders")}, {"reload", statement("SELECT pg_reload_conf()")},
 		{"chown", toFiles(chownAsBefore)}, {"touch", toFiles(touch)}, {"rewritten files", toFiles(rewrite)},
 		{"renewed certificates", renewCertificates},
 	}
@@ -196,10 +196,14 @@ func statement(sql string) func(*run, disturbance) error {
 	}
 }
 
-func reindex(r *run, d disturbance) error {
-	r.migrating.Lock()
-	defer r.migrating.Unlock()
-	return statement("REINDEX TABLE CONCURRENTLY orders")(r, d)
+// betweenMigrations is statement for a command that can deadlock with CREATE INDEX CONCURRENTLY, in plain PostgreSQL too:
+// it holds a snapshot for which the build waits, while it waits for the build's lock or snapshot.
+func betweenMigrations(sql string) func(*run, disturbance) error {
+	return func(r *run, d disturbance) error {
+		r.migrating.Lock()
+		defer r.migrating.Unlock()
+		return statement(sql)(r, d)
+	}
 }
 
 // toFiles does something to the configuration files and certificates of regions, as a tool for configuration management does.
