@@ -25,7 +25,7 @@ if [ "$set" = short ]; then
 	tests+=(TestLargeBatchIsNotPublished TestTableFirstMetInALargeBatchIsPublishedAfterwards TestRenamedSchemas TestProbePrograms)
 	tests+=(TestGeneratedValues TestRewrites TestSmallUpdateStaysSmall TestTemporalKeyIsLookedUp)
 	tests+=(TestDDL TestBatchEndsInItsCommit TestFence TestWaitingCommits TestTemporaryDrops TestLoginTriggersThatWrite TestVirtualColumnsWithoutAKey)
-	tests+=(TestFruitlessLooksDoNotGrowWithTheSchema)
+	tests+=(TestFruitlessLooksDoNotGrowWithTheSchema TestSchemaChangesReadNoWholeCatalog)
 else
 	whole+=(./replication/{catalog,preflight,pgsession,replay,sequence,walsend} ./sidecar/gateway ./snapshot ./test/typenumbers)
 	parts+=(./test/decoding)

@@ -323,8 +323,10 @@ DECLARE
     altered oid;
     members oid[];
 BEGIN
-    IF NOT EXISTS (SELECT FROM pg_depend d WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = 'quorate_fence.report_row(oid, text, text)'::regprocedure
-                      AND d.classid = 'pg_trigger'::regclass) AND NOT quorate.keeps_snapshot() THEN
+    -- OFFSET 0 keeps the planner from the index on classid, by which it would read the rows of all triggers.
+    IF NOT EXISTS (SELECT FROM (SELECT d.classid FROM pg_depend d WHERE d.refclassid = 'pg_proc'::regclass
+                                   AND d.refobjid = 'quorate_fence.report_row(oid, text, text)'::regprocedure OFFSET 0) d
+                    WHERE d.classid = 'pg_trigger'::regclass) AND NOT quorate.keeps_snapshot() THEN
         RETURN;
     END IF;
     FOR altered IN SELECT DISTINCT c.objid FROM pg_event_trigger_ddl_commands() c WHERE c.classid = 'pg_class'::regclass LOOP
