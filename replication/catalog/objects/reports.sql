@@ -82,15 +82,19 @@ BEGIN
     END LOOP;
 END $$;
 
+-- refuse_clause fails because this server stores an expression in another form than the known versions do.
+CREATE OR REPLACE FUNCTION quorate.refuse_clause(part text) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = 'cannot replicate a stored generated column on this server',
+        DETAIL = format('The stored form of a trigger''s clause lacks "%s".', part), HINT = 'Report this as a bug of Quorate, with the version of PostgreSQL.';
+END $$;
+
 -- replace_node replaces a part of a stored expression, which must be there.
 CREATE OR REPLACE FUNCTION quorate.replace_node(clause text, part text, replacement text) RETURNS text
 LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF strpos(clause, part) > 0 THEN
-        RETURN replace(clause, part, replacement);
-    END IF;
-    RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = 'cannot replicate a stored generated column on this server',
-        DETAIL = format('The stored form of a trigger''s clause lacks "%s".', part), HINT = 'Report this as a bug of Quorate, with the version of PostgreSQL.';
+    RETURN CASE WHEN strpos(clause, part) > 0 THEN replace(clause, part, replacement) ELSE quorate.refuse_clause(part) END;
 END $$;
 
 -- template_clause returns the clause of a template, in which each ROW has some columns of a table.
@@ -102,11 +106,14 @@ DECLARE
 BEGIN
     FOR model IN SELECT m[1] FROM regexp_matches(clause, ':args [(]([{]VAR [^{}]*[}])[)] :row_typeid', 'g') m LOOP
         clause := quorate.replace_node(clause, '(' || model || ')', (
-            SELECT '(' || string_agg(quorate.replace_node(replace(model, ':varattnosyn -6 ', format(':varattnosyn %s ', a.attnum)),
+            SELECT '(' || string_agg(quorate.replace_node(quorate.replace_node(model, ':varattnosyn -6 ', format(':varattnosyn %s ', a.attnum)),
                        ':varattno -6 :vartype 26 :vartypmod -1 :varcollid 0 ',
                        format(':varattno %s :vartype %s :vartypmod %s :varcollid %s ', a.attnum, a.atttypid, a.atttypmod, a.attcollation)), ' ' ORDER BY c.place) || ')'
               FROM unnest(columns) WITH ORDINALITY c (number, place), LATERAL (SELECT * FROM pg_attribute a WHERE a.attrelid = relation AND a.attnum = c.number LIMIT 1) a));
     END LOOP;
+    IF columns IS NOT NULL AND NOT FOUND THEN
+        RETURN quorate.refuse_clause(':args ({VAR ...}) :row_typeid');
+    END IF;
     RETURN clause;
 END $$;
 
@@ -173,7 +180,7 @@ BEGIN
     clause := quorate.replace_node(clause, ':constvalue 2 [ 104 0 ]', format(':constvalue %s [ %s 0 ]', length(header) + 1,
         (SELECT string_agg(get_byte(header, place)::text, ' ' ORDER BY place) FROM generate_series(0, length(header) - 1) place)));
     IF is_old THEN
-        clause := quorate.replace_node(replace(clause, ':varnosyn 2 ', ':varnosyn 1 '), ':varno 2 ', ':varno 1 ');
+        clause := quorate.replace_node(quorate.replace_node(clause, ':varnosyn 2 ', ':varnosyn 1 '), ':varno 2 ', ':varno 1 ');
     END IF;
     RETURN quorate.joined_clauses('and', ARRAY[quorate.template_clause('outside_replay', relation, NULL), condition, clause]);
 END $$;
@@ -182,9 +189,10 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.whole_row_clause(template name, relation oid) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN replace(replace(quorate.template_clause(template, relation, NULL), format(':funcid %s ', 'num_nulls("any")'::regprocedure::oid),
-                           format(':funcid %s ', 'quorate_fence.report_generated(oid, record, boolean)'::regprocedure::oid)),
-                   format(':vartype %s ', 'quorate.generated_template'::regtype::oid), format(':vartype %s ', (quorate.newest_class_row(relation)).reltype));
+    RETURN quorate.replace_node(
+        quorate.replace_node(quorate.template_clause(template, relation, NULL), format(':funcid %s ', 'num_nulls("any")'::regprocedure::oid),
+                             format(':funcid %s ', 'quorate_fence.report_generated(oid, record, boolean)'::regprocedure::oid)),
+        format(':vartype %s ', 'quorate.generated_template'::regtype::oid), format(':vartype %s ', (quorate.newest_class_row(relation)).reltype));
 END $$;
 
 -- due_reports returns the triggers that a table needs, in the terms of pg_trigger. The server fires quorate_generated if it
