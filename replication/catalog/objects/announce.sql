@@ -100,8 +100,9 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- is_usual returns the SQL of a condition: the session needs nothing of told_id but the tag and the id, and no other encoding.
+-- A setting that was reset is empty, and never null again.
 CREATE OR REPLACE FUNCTION quorate.is_usual() RETURNS text
-LANGUAGE sql IMMUTABLE RETURN $usual$pg_catalog.current_setting('quorate.commit', true) IS NULL
+LANGUAGE sql IMMUTABLE RETURN $usual$(pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) ALL ('{"",wait}'::pg_catalog.text[])) IS NOT TRUE
            AND pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.<>) 'error' AND pg_catalog.pg_client_encoding() OPERATOR(pg_catalog.=) 'UTF8'$usual$;
 
 -- told_id returns the SQL of the message for any session: the transaction's id. A session with a tag also adds that to the

@@ -96,7 +96,7 @@ BEGIN
         quorate.watch_draws(log)) IS NULL;
     IF NOT quorate.announces() THEN
         NULL;
-    ELSIF (pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.=) '0' AND pg_catalog.current_setting('quorate.commit', true) IS NULL
+    ELSIF (pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.=) '0' AND (pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) ALL ('{"",wait}'::pg_catalog.text[])) IS NOT TRUE
            AND pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.<>) 'error' AND pg_catalog.pg_client_encoding() OPERATOR(pg_catalog.=) 'UTF8'
            AND pg_catalog.current_setting('quorate.final_log', true) OPERATOR(pg_catalog.=) log) IS NOT TRUE THEN
         NULL;
@@ -167,7 +167,7 @@ BEGIN
         END IF;
     END IF;
     IF quorate.announces() AND pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.=) '0' THEN
-        IF quorate.may_tag('quorate.tags_from'::pg_catalog.regclass) AND pg_catalog.current_setting('quorate.commit', true) IS NULL
+        IF quorate.may_tag('quorate.tags_from'::pg_catalog.regclass) AND (pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) ALL ('{"",wait}'::pg_catalog.text[])) IS NOT TRUE
            AND pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.<>) 'error' AND pg_catalog.pg_client_encoding() OPERATOR(pg_catalog.=) 'UTF8' THEN
             RAISE INFO SQLSTATE 'QU001' USING MESSAGE = pg_catalog.concat('r1:0000000000000007:', coalesce(pg_catalog.pg_sequence_last_value('quorate.reached'::pg_catalog.regclass), 0), CASE WHEN pg_catalog.quorate_pg_logical_emit_message(true, 'quorate.local.tag'::pg_catalog.text,
             pg_catalog.current_setting('quorate.tag', true)) IS NULL THEN ':' ELSE ':' END,

@@ -95,7 +95,7 @@ BEGIN
         quorate.watch_draws(log)) IS NULL;
     IF NOT quorate.announces() THEN
         NULL;
-    ELSIF (pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.=) '0' AND pg_catalog.current_setting('quorate.commit', true) IS NULL
+    ELSIF (pg_catalog.current_setting('quorate.announced', true) OPERATOR(pg_catalog.=) '0' AND (pg_catalog.current_setting('quorate.commit', true) OPERATOR(pg_catalog.<>) ALL ('{"",wait}'::pg_catalog.text[])) IS NOT TRUE
            AND pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.<>) 'error' AND pg_catalog.pg_client_encoding() OPERATOR(pg_catalog.=) 'UTF8'
            AND pg_catalog.current_setting('quorate.final_log', true) OPERATOR(pg_catalog.=) log) IS NOT TRUE THEN
         NULL;
