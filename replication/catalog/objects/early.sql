@@ -53,7 +53,7 @@ BEGIN
     GET DIAGNOSTICS context = PG_CONTEXT;
     context := CASE WHEN strpos(context, E'\n') > 0 THEN quorate.english_context(1) END;
     IF (split_part(context, E'\n', 1) !~ '^PL/pgSQL function .* at COMMIT$'
-        OR current_query() ~* '\mconstraints\M' COLLATE "C" AND quorate.says(current_query(), '\mset\s+constraints\M')
+        OR strpos(lower(current_query() COLLATE "C"), 'constraints') > 0 AND quorate.says(current_query(), '\mset\s+constraints\M')
         OR quorate.may_have_changed_roles()) AND current_setting('synchronous_commit') = 'off' THEN
         PERFORM set_config('synchronous_commit', 'on', true);
     END IF;
