@@ -67,7 +67,7 @@ test-pools: versions build ## eight drivers and pools through 15 failovers, as a
 test-applications: versions build ## Gitea, PowerDNS, Zabbix, graphile-worker, DBOS and SpiceDB through failovers
 	go test -count=1 -timeout 60m -v ./test/applications -applications
 
-# Counts, which repeat on a busy machine. test/cost/limits.txt has the limits.
+# Counts, which repeat on a busy machine. test/cost/limits.txt has the limits. make test-release counts the rest of the grid too.
 cost: versions build ## the work of a commit, a schema change, a migration and an idle minute, against its limits
 	deploy/setup.sh valgrind
 	go run ./test/cost

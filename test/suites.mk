@@ -119,7 +119,7 @@ step-short-tools:
 	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 5m -short ./drivers
 
 # WITHOUT names steps to leave out.
-RELEASE_STEPS := generating many-statements further-statements differential-mutants values newer-values mixed-values parity decoding race-units race-bubbles race-servers release chart tools pools applications clients pgcopydb pglogical upgrades versions many-groups speed chaos network packets stalls chaos-mutants
+RELEASE_STEPS := generating many-statements further-statements differential-mutants values newer-values mixed-values parity decoding race-units race-bubbles race-servers release chart tools pools applications clients pgcopydb pglogical upgrades versions many-groups cost speed chaos network packets stalls chaos-mutants
 test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, applications, PostgreSQL 16 to 19, and upgrades from all released commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
@@ -166,6 +166,9 @@ step-upgrades:
 	@$(GO_TEST) -timeout 60m ./test/upgrade -upgrade.release
 step-many-groups:
 	@$(GO_TEST) -timeout 15m -run '^TestManyGroups$$' ./paxosgroup/runner -groups 1000
+step-cost:
+	@deploy/setup.sh valgrind
+	@go run ./test/cost -all
 step-speed:
 	@$(GO_TEST) -timeout 2h -parallel 1 ./test/cluster -speed -mistakes.all
 step-chaos:

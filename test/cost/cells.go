@@ -29,6 +29,8 @@ const (
 	memoryTables = 18
 )
 
+const fillCounted = "INSERT INTO counted (payload) SELECT 'x' FROM generate_series(1, 2000)"
+
 // gridSchema returns the statements that create the grid's tables.
 func gridSchema() []string {
 	statements := []string{
@@ -51,9 +53,19 @@ func gridSchema() []string {
 	for i := range memoryTables {
 		statements = append(statements, fmt.Sprintf("CREATE TABLE remembered_%d (id int)", i))
 	}
-	return append(statements, "INSERT INTO counted (payload) SELECT 'x' FROM generate_series(1, 2000)", "INSERT INTO eu.counted (payload) SELECT 'x' FROM generate_series(1, 2000)",
+	return append(statements, fillCounted, "INSERT INTO eu.counted (payload) SELECT 'x' FROM generate_series(1, 2000)",
 		"GRANT USAGE ON SCHEMA eu TO "+ordinaryRole, "GRANT ALL ON ALL TABLES IN SCHEMA public, eu TO "+ordinaryRole,
 		"GRANT ALL ON ALL SEQUENCES IN SCHEMA public, eu TO "+ordinaryRole, "VACUUM ANALYZE")
+}
+
+// firstDraws returns statements that use the sequences of the empty tables. So no marks come with a session's first write to these.
+func firstDraws() (statements []string) {
+	for _, kind := range tableKinds {
+		for i := 1; i < copies; i++ {
+			statements = append(statements, fmt.Sprintf("INSERT INTO %s_%d (payload) VALUES ('x')", kind.name, i))
+		}
+	}
+	return statements
 }
 
 // cell is a kind of work, whose instructions are counted in a database with Quorate and in one without.
@@ -69,21 +81,22 @@ func repeated(name string, do step) cell {
 
 // prepared returns a step that runs prepared statements. Those with a parameter get the step's number.
 func prepared(statements ...string) step {
-	known := map[*pgconn.PgConn][]string{}
 	return func(ctx context.Context, conn *pgconn.PgConn, n int) error {
-		for i, sql := range statements {
-			if i == len(known[conn]) {
-				name := fmt.Sprint("s", n, "_", i)
+		names := conn.CustomData() // by the statements' texts
+		for _, sql := range statements {
+			name, known := names[sql].(string)
+			if !known {
+				name = fmt.Sprint("s", len(names))
 				if _, err := conn.Prepare(ctx, name, sql, nil); err != nil {
 					return fmt.Errorf("%.80s: %w", sql, err)
 				}
-				known[conn] = append(known[conn], name)
+				names[sql] = name
 			}
 			var values [][]byte
 			if strings.Contains(sql, "$1") {
 				values = [][]byte{[]byte(strconv.Itoa(n))}
 			}
-			tag, err := conn.ExecPrepared(ctx, known[conn][i], values, nil, nil).Close()
+			tag, err := conn.ExecPrepared(ctx, name, values, nil, nil).Close()
 			if err != nil {
 				return fmt.Errorf("%.80s: %w", sql, err)
 			}
@@ -95,9 +108,14 @@ func prepared(statements ...string) step {
 	}
 }
 
+const insertInShard = "INSERT INTO eu.counted (payload) VALUES (repeat('x', 100))"
+
 var (
+	// usualCells are counted in every state of the cluster.
+	usualCells = []cell{insertCell, tpcbCell}
+
 	insertCell  = repeated("insert", prepared(insertRow))
-	inShardCell = repeated("insert_in_shard", prepared(strings.Replace(insertRow, "counted", "eu.counted", 1)))
+	inShardCell = repeated("insert_in_shard", prepared(insertInShard))
 	tpcbCell    = repeated("tpcb", prepared("BEGIN",
 		"UPDATE accounts SET balance = balance + 7 WHERE aid = $1", "SELECT balance FROM accounts WHERE aid = $1",
 		"UPDATE tellers SET balance = balance + 7 WHERE tid = $1", "UPDATE branches SET balance = balance + 7 WHERE bid = $1",

@@ -12,9 +12,13 @@
 //     statement, as a multiple of those in a database without Quorate. The schema changes are rolled
 //     back, so this figure leaves out what they do at COMMIT. A session with a tag sends its requests
 //     through package results, as the leader's sidecar does.
-//   - On the same server, the grid: each kind of table and of work, and then an insert and TPC-B beside shards and after the
-//     last one is dropped. One session counts many cells, and a cell is the cheapest of a few repetitions. The memory that a
-//     session keeps for a table is counted there too.
+//   - On the same server, the leader's grid: each kind of table and of work, and then an insert and TPC-B beside shards, with
+//     early commits, and after each is gone. One session counts many cells, and a cell is the cheapest of a few repetitions.
+//     The memory that a session keeps for a table is counted there too.
+//   - In a live cluster whose follower runs under valgrind: the same cells in the backend that replays them, each as a batch
+//     of one transaction, and as a multiple of the client's statement on a plain server. Then paxosctl creates a shard
+//     and drops it. With -all, early commits, a further database and the consumers of the log come and go too, and the leader's
+//     backend is counted as well. release-limits.txt has the limits of these further cells.
 //   - In a sandbox with a further database that no client uses: the queries that this database gets in a minute,
 //     and while the first database commits.
 //   - In another sandbox, for one command of a mixed migration: the statements that each server runs, also

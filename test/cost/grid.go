@@ -12,7 +12,7 @@ import (
 )
 
 // The grid varies one thing at a time: the table and the work in a cluster without shards, and then the cluster.
-// Each variant of the cluster is a copy of the leader's database.
+// This part counts on the leader's server alone, where each variant of the cluster is a copy of the leader's database.
 
 const (
 	asSidecar     = "SET quorate.bookkeeping = on"
@@ -20,6 +20,7 @@ const (
 	publishEU     = `INSERT INTO quorate.published (shard, at, state) VALUES ('eu', now(), '{"applied": 1}')`
 	openEU        = "SELECT quorate.move_gate('eu', 'eu', 1000000, 1, true)"
 	dropEU        = "SELECT quorate.place_shard('eu', 2, '{}', 'r1', false, 2)"
+	permitEarly   = "SELECT quorate.permit_early(3600000)"
 	moreShards    = "SELECT quorate.place_shard('s' || n, n, ARRAY['s' || n], 'r2', true, 1) FROM generate_series(3, 21) n"
 	moreSequences = `DO $$ DECLARE silenced jsonb := quorate.silence_event_triggers(); BEGIN
 		FOR n IN 3..21 LOOP EXECUTE format('CREATE SCHEMA s%s', n); END LOOP;
@@ -37,47 +38,58 @@ type variant struct {
 	database string
 	setUp    []string // empty if an earlier variant has made the database
 	open     []string // after the server has started, beside the opening of main's fence
+	session  []string // in the counted session
 	writer   bool     // older transactions are still running, as in any busy server
 	cells    []cell
 }
 
 func variants() []variant {
 	return []variant{
-		{name: "grid", database: "grid", setUp: []string{"SELECT"}, cells: append([]cell{insertCell, tpcbCell}, tableCells()...)},
+		{name: "grid", database: "grid", setUp: []string{"SELECT"}, cells: slices.Concat(usualCells, tableCells())},
 		{name: "shard", database: "shard", setUp: []string{asSidecar, placeEU}, open: []string{publishEU, openEU}, cells: []cell{insertCell, tpcbCell, inShardCell}},
-		{name: "dropped", database: "dropped", setUp: []string{asSidecar, placeEU, dropEU}, cells: []cell{insertCell, tpcbCell}},
-		{name: "many", database: "many", setUp: []string{asSidecar, moreSequences, placeEU, moreShards}, cells: []cell{insertCell, tpcbCell}},
-		{name: "many_busy", database: "many", writer: true, cells: []cell{insertCell, tpcbCell}},
+		{name: "dropped", database: "dropped", setUp: []string{asSidecar, placeEU, dropEU}, cells: usualCells},
+		{name: "early", database: "grid", open: []string{permitEarly}, session: []string{"SET quorate.commit = early"}, cells: usualCells},
+		{name: "after_early", database: "grid", session: []string{"SET quorate.commit = early", "RESET quorate.commit"}, cells: usualCells},
+		{name: "many", database: "many", setUp: []string{asSidecar, moreSequences, placeEU, moreShards}, cells: usualCells},
+		{name: "many_busy", database: "many", writer: true, cells: usualCells},
 	}
 }
 
 var openMain = []string{"SELECT quorate.open_fence('main', 1000000, 1)", "SELECT quorate.note_opened()"}
 
 // countGrid prepares the databases while the server runs at full speed, and then counts under callgrind.
-// It needs the role and the plain database that countInstructions has made.
-func countGrid(ctx context.Context, valgrind, dataDir, database string, report *report) error {
+// It needs the role and the plain database that countInstructions has made, and returns the cells of that database.
+func countGrid(ctx context.Context, valgrind, dataDir, database string, report *report) (plain counts, err error) {
 	if err := withServer(ctx, dataDir, nil, func(s *countedServer) error { return s.prepareGrid(ctx, database, report) }); err != nil {
-		return fmt.Errorf("prepare the grid: %w", err)
+		return nil, fmt.Errorf("prepare the grid: %w", err)
 	}
-	callgrind := []string{valgrind, "--tool=callgrind", "--dump-line=no", "--dump-before=" + markFunction, "--callgrind-out-file="}
-	return withServer(ctx, dataDir, callgrind, func(s *countedServer) error {
-		plain := variants()[0]
-		plain.database, plain.cells = "plain", append(plain.cells, inShardCell)
-		base, err := s.countCells(ctx, plain, "")
-		if err != nil {
+	err = withServer(ctx, dataDir, callgrindCommand(valgrind), func(s *countedServer) (err error) {
+		if plain, err = s.countCells(ctx, s.clientDSN("plain", ""), nil, append(variants()[0].cells, inShardCell)); err != nil {
 			return fmt.Errorf("without Quorate: %w", err)
 		}
 		for _, v := range variants() {
-			counts, err := s.countVariant(ctx, v)
+			counted, err := s.countVariant(ctx, v)
 			if err != nil {
 				return fmt.Errorf("%s: %w", v.name, err)
 			}
-			for _, c := range v.cells {
-				report.addInstructions(v.name+"_"+c.name, counts[c.name], base[c.name])
-			}
+			row{v.name, v.cells, counted}.report(report, plain)
 		}
 		return nil
 	})
+	return plain, err
+}
+
+// row is a row of the grid: the cells of one backend in one state of the cluster.
+type row struct {
+	name   string
+	cells  []cell
+	counts counts
+}
+
+func (r row) report(report *report, plain counts) {
+	for _, c := range r.cells {
+		report.addInstructions(r.name+"_"+c.name, r.counts[c.name], plain[c.name])
+	}
 }
 
 func (s *countedServer) prepareGrid(ctx context.Context, database string, report *report) error {
@@ -137,7 +149,7 @@ func (s *countedServer) bytesForTable(ctx context.Context, dsn string) (float64,
 }
 
 // countVariant opens the fences of a variant, and counts its cells in a session of a gateway.
-func (s *countedServer) countVariant(ctx context.Context, v variant) (map[string]float64, error) {
+func (s *countedServer) countVariant(ctx context.Context, v variant) (counts, error) {
 	admin, err := pgconn.Connect(ctx, s.DSN(v.database)+"?sslmode=disable")
 	if err != nil {
 		return nil, err
@@ -153,26 +165,23 @@ func (s *countedServer) countVariant(ctx context.Context, v variant) (map[string
 	if err := queries(statements, nil)(ctx, admin, 0); err != nil {
 		return nil, err
 	}
-	return s.countCells(ctx, v, gatewaySession)
+	return s.countCells(ctx, s.clientDSN(v.database, gatewaySession), v.session, v.cells)
 }
 
-func (s *countedServer) countCells(ctx context.Context, v variant, settings string) (map[string]float64, error) {
-	m, err := s.markedSession(ctx, s.clientDSN(v.database, settings))
+func (s *countedServer) countCells(ctx context.Context, dsn string, setUp []string, cells []cell) (counts, error) {
+	conn, err := connect(ctx, dsn)
 	if err != nil {
 		return nil, err
 	}
-	defer m.conn.Close(ctx)
-	counts := map[string]float64{}
-	for _, c := range v.cells {
-		// Otherwise the clock would decide for how long the sequences of the last cell are suspects: see quorate.draws_only_from.
-		if err := m.conn.Exec(ctx, "SELECT pg_stat_force_next_flush()").Close(); err != nil {
-			return nil, err
-		}
-		if counts[c.name], err = c.count(ctx, m); err != nil {
-			return nil, fmt.Errorf("%s: %w", c.name, err)
-		}
+	defer conn.Close(ctx)
+	if err := queries(setUp, nil)(ctx, conn, 0); err != nil {
+		return nil, err
 	}
-	return counts, nil
+	m := &markedSession{conn: conn}
+	if err := m.countItself(ctx, s.countsFile(fmt.Sprint(conn.PID()))); err != nil {
+		return nil, err
+	}
+	return m.countCells(ctx, cells)
 }
 
 func (s *countedServer) clientDSN(database, settings string) string {

@@ -33,7 +33,10 @@ const (
 )
 
 // countedServer is a server under valgrind, which writes a file for each process that ends.
-type countedServer struct{ postgres.Server }
+type countedServer struct {
+	postgres.Server
+	user *syscall.Credential // of its processes; nil: this process's
+}
 
 // script does the counted thing n times in a session.
 type script func(ctx context.Context, conn *pgconn.PgConn, n int) error
@@ -71,40 +74,46 @@ func boundInserts(ctx context.Context, conn *pgconn.PgConn, n int) error {
 	return err
 }
 
-// withServer calls f while the server of a stopped leader runs without its sidecar. valgrind is the command under which it
-// runs, or nil. Its last argument is completed by the name of the files of counts.
+// withServer calls f while the server of a stopped leader runs without its sidecar, under valgrind unless that is nil.
 func withServer(ctx context.Context, dataDir string, valgrind []string, f func(*countedServer) error) (err error) {
 	runtime.LockOSThread() // the server gets its parent-death signal when this thread ends
 	defer runtime.UnlockOSThread()
-	s := countedServer{postgres.Server{Dir: filepath.Dir(dataDir), AnswerWithin: 5 * time.Minute, Settings: map[string]string{
+	s := countedServer{Server: postgres.Server{Dir: filepath.Dir(dataDir), Settings: map[string]string{
 		"synchronous_standby_names": "", "default_transaction_read_only": "off", "shared_preload_libraries": "plpgsql",
 		"fsync": "off", "jit": "off", "autovacuum": "off", "max_logical_replication_workers": "0"}}}
-	if s.BinDir, err = postgres.BinDir(); err != nil {
-		return err
-	}
 	if s.Port, err = ports.Free(); err != nil {
 		return err
 	}
+	defer func() { err = errors.Join(err, s.Stop(context.WithoutCancel(ctx), syscall.SIGQUIT)) }()
+	if err := s.startUnder(ctx, valgrind); err != nil {
+		return err
+	}
+	return f(&s)
+}
+
+// startUnder starts the server under a command of valgrind, whose last argument is completed by the name of the files of counts.
+func (s *countedServer) startUnder(ctx context.Context, valgrind []string) (err error) {
+	if s.BinDir, err = postgres.BinDir(); err != nil {
+		return err
+	}
+	s.AnswerWithin = 5 * time.Minute
 	s.Spawn = func(cmd *exec.Cmd) error {
-		cmd.SysProcAttr.Pdeathsig = syscall.SIGQUIT
+		cmd.SysProcAttr.Pdeathsig, s.user = syscall.SIGQUIT, cmd.SysProcAttr.Credential
 		if last := len(valgrind) - 1; last >= 0 {
 			cmd.Path = valgrind[0]
 			cmd.Args = slices.Concat(valgrind[:last], []string{"-q", valgrind[last] + s.countsFile("%p")}, cmd.Args)
 		}
 		return cmd.Start()
 	}
-	defer func() { err = errors.Join(err, s.Stop(context.WithoutCancel(ctx), syscall.SIGQUIT)) }()
-	if _, err := s.Start(ctx); err != nil {
-		return err
-	}
-	return f(&s)
+	_, err = s.Start(ctx)
+	return err
 }
 
-// countInstructions counts whole sessions under cachegrind, and then the grid.
-func countInstructions(ctx context.Context, valgrind, dataDir, database string, report *report) error {
+// countInstructions counts whole sessions under cachegrind, and then the leader's grid. It returns the cells of a plain server.
+func countInstructions(ctx context.Context, valgrind, dataDir, database string, report *report) (plain counts, err error) {
 	cachegrind := []string{valgrind, "--tool=cachegrind", "--cache-sim=no", "--cachegrind-out-file="}
 	if err := withServer(ctx, dataDir, cachegrind, func(s *countedServer) error { return s.countSessions(ctx, database, report) }); err != nil {
-		return err
+		return nil, err
 	}
 	return countGrid(ctx, valgrind, dataDir, database, report)
 }
@@ -114,7 +123,7 @@ func (s *countedServer) countSessions(ctx context.Context, database string, repo
 	ours, plain := s.DSN(database)+"?sslmode=disable", s.DSN("plain")+"?sslmode=disable"
 	// These first sessions also write the files from which later ones fill their caches.
 	if _, err := s.session(ctx, ours, queries([]string{"SELECT quorate.open_fence('main', 1000000, 1)", "SELECT quorate.note_opened()",
-		"SELECT quorate.permit_early(3600000)", "CREATE DATABASE plain TEMPLATE template0 STRATEGY file_copy", "CREATE ROLE " + ordinaryRole, grantAll, insertRow}, nil), 0); err != nil {
+		permitEarly, "CREATE DATABASE plain TEMPLATE template0 STRATEGY file_copy", "CREATE ROLE " + ordinaryRole, grantAll, insertRow}, nil), 0); err != nil {
 		return err
 	}
 	if _, err := s.session(ctx, plain, queries([]string{createTable, grantAll, insertRow}, nil), 0); err != nil {

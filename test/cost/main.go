@@ -21,7 +21,7 @@ import (
 )
 
 // runMax only ends a run that hangs.
-const runMax = 30 * time.Minute
+const runMax = time.Hour
 
 // The parts that -only can name.
 const (
@@ -40,6 +40,7 @@ type options struct {
 	program string
 	only    string
 	tables  int
+	all     bool
 	verbose bool
 }
 
@@ -49,6 +50,7 @@ func main() {
 	var o options
 	flag.StringVar(&o.program, "quorate", "bin/quorate", "the sidecar's program")
 	flag.StringVar(&o.only, "only", "", "count only one part: "+strings.Join(parts, ", "))
+	flag.BoolVar(&o.all, "all", false, "count the whole grid, as a release does")
 	flag.IntVar(&o.tables, "tables", 1000, "how many other tables the database has at the second migration")
 	flag.BoolVar(&o.verbose, "v", false, "list the queries behind each figure")
 	flag.Parse()
@@ -72,7 +74,7 @@ func run(ctx context.Context, o options) (err error) {
 	if o.program, err = filepath.Abs(o.program); err != nil {
 		return err
 	}
-	report, err := newReport(os.Stdout, limitsFile)
+	report, err := newReport(os.Stdout, limits(o.all))
 	if err != nil {
 		return err
 	}
@@ -148,7 +150,27 @@ func countCommits(ctx context.Context, dir, valgrind string, o options, report *
 	if err != nil || !o.counts(instructionsPart) {
 		return err
 	}
-	return countInstructions(ctx, valgrind, c.regions[0].DataDirs["postgres"], c.database, report)
+	// Neither disturbs the other's counts, and each keeps one processor busy.
+	var plain counts
+	var rows []row
+	counting, ctx := errgroup.WithContext(ctx)
+	counting.Go(func() (err error) {
+		plain, err = countInstructions(ctx, valgrind, c.regions[0].DataDirs["postgres"], c.database, report)
+		return err
+	})
+	counting.Go(func() error {
+		return inDirectory(func(dir string) (err error) {
+			rows, err = countLive(ctx, dir, o.program, valgrind, o.all)
+			return err
+		})
+	})
+	if err := counting.Wait(); err != nil {
+		return err
+	}
+	for _, r := range rows {
+		r.report(report, plain)
+	}
+	return nil
 }
 
 // inDirectory calls f with a directory for a sandbox, and removes all of its files afterwards.

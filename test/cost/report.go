@@ -14,6 +14,17 @@ import (
 //go:embed limits.txt
 var limitsFile string
 
+//go:embed release-limits.txt
+var releaseLimitsFile string
+
+// limits returns those of the gate, or those of all figures.
+func limits(all bool) string {
+	if all {
+		return limitsFile + releaseLimitsFile
+	}
+	return limitsFile
+}
+
 // report prints figures, and compares them with their limits.
 type report struct {
 	out    io.Writer

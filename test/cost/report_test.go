@@ -61,7 +61,7 @@ func TestVerdictOnAFurtherDatabase(t *testing.T) {
 }
 
 func TestLimitsAreRead(t *testing.T) {
-	if _, err := newReport(io.Discard, limitsFile); err != nil {
+	if _, err := newReport(io.Discard, limits(true)); err != nil {
 		t.Error(err)
 	}
 	for _, bad := range []string{"a", "a b", "a 1 2", "a 1\na 2"} {
