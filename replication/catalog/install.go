@@ -208,7 +208,7 @@ func Install(ctx context.Context, conn *pgx.Conn, o Options) error {
 		if _, err := tx.Exec(ctx, "SELECT quorate.note_unreported($1)", known); err != nil {
 			return fmt.Errorf("note the tables that the log lacks: %w", err)
 		}
-		if _, err := tx.Exec(ctx, "SELECT quorate.make_fence(), quorate.protect_all(), quorate.wrap_builtins(), quorate.make_stand_ins()"); err != nil {
+		if _, err := tx.Exec(ctx, "SELECT quorate.make_fence(), quorate.make_present_shard_of(), quorate.protect_all(), quorate.wrap_builtins(), quorate.make_stand_ins()"); err != nil {
 			return fmt.Errorf("fence the tables: %w", err)
 		}
 		if _, err := tx.Exec(ctx, "SELECT quorate.attend_all(), quorate.identify_all(), quorate.fit_all_reports(), quorate.mark_all_hashed()"); err != nil {

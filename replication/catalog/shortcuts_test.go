@@ -70,6 +70,55 @@ func TestShortCutOfDraws(t *testing.T) {
 	})
 }
 
+// A transaction that keeps its snapshot does not see a newer sequence or a move of one, and can draw from it all the same.
+func TestDrawsUnderAnOldSnapshot(t *testing.T) {
+	t.Parallel()
+	s, own := installed(t)
+	open(t, own, 1)
+	admin := postgrestest.Connect(t, s, "postgres")
+	postgrestest.Exec(t, admin, "CREATE SCHEMA eu", `CREATE SCHEMA "$map$'"`, "CREATE SCHEMA us", "CREATE TABLE t (id bigserial)", "CREATE TABLE eu.t (id bigserial)",
+		`CREATE SEQUENCE "$map$'".s`, "CREATE SEQUENCE us.s")
+	place(t, own, apart(eu))
+	openGate(t, own, apart(eu), 1, 0)
+	for _, tc := range []struct {
+		name      string
+		meanwhile func(*testing.T)
+		table     string
+		sequence  string
+		code      string // none: the transaction commits
+	}{
+		{"nothing changes", func(*testing.T) {}, "t", "t_id_seq", ""},
+		{"new sequence of its own log", func(t *testing.T) { postgrestest.Exec(t, admin, "CREATE SEQUENCE ours") }, "t", "ours", ""},
+		{"new sequence", func(t *testing.T) { postgrestest.Exec(t, admin, "CREATE SEQUENCE theirs") }, "eu.t", "theirs", "0A000"},
+		{"new shard", func(t *testing.T) { place(t, own, apart(us)) }, "t", "us.s", "40001"},
+		{"moved schema", func(t *testing.T) {
+			larger := apart(eu)
+			larger.Schemas, larger.Decided = []string{"eu", "$map$'"}, larger.Decided+100
+			place(t, own, larger)
+		}, "t", `"$map$''".s`, "40001"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			client := postgrestest.Connect(t, s, "postgres")
+			draw := "INSERT INTO " + tc.table + " VALUES (nextval('" + tc.sequence + "'))"
+			postgrestest.Exec(t, client, "INSERT INTO "+tc.table+" DEFAULT VALUES")
+			if tc.code == "40001" { // the session knows the sequence already
+				postgrestest.Exec(t, client, draw)
+			}
+			postgrestest.Exec(t, client, "SELECT pg_stat_force_next_flush()", "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT")
+			tc.meanwhile(t)
+			postgrestest.Exec(t, client, draw)
+			if tc.sequence == "t_id_seq" && !query[bool](t, client, "SELECT quorate.draws_only_from('main')") {
+				t.Error("the usual transaction needs the lock table")
+			}
+			if tc.code == "" {
+				postgrestest.Exec(t, client, "COMMIT")
+			} else {
+				refused(t, client, tc.code, "COMMIT")
+			}
+		})
+	}
+}
+
 // Once the last shard is dropped, a write takes the short cut of the fence again. Its id still names the log.
 func TestDroppedShardCostsNothing(t *testing.T) {
 	t.Parallel()

@@ -15,6 +15,18 @@ var mutantsOfShortCuts = []mutant{
 		tests:   []string{"replication/catalog TestShortCutOfDraws/cached"},
 	},
 	{
+		name:    "a sequence that the snapshot lacks is not drawn from",
+		breaks:  "the statistics acquit a transaction that has drawn from a sequence which is newer than its snapshot",
+		objects: []edit{{"draws", "index'::pg_catalog.regclass) OPERATOR(pg_catalog.>) 0", "index'::pg_catalog.regclass) OPERATOR(pg_catalog.<) 0"}},
+		tests:   []string{"replication/catalog TestDrawsUnderAnOldSnapshot/new_sequence"},
+	},
+	{
+		name:    "an old snapshot knows a sequence's shard",
+		breaks:  "the statistics acquit a transaction that has drawn from a sequence which has left its shard since its snapshot",
+		objects: []edit{{"draws", "quorate.present_shard_of(schema) THEN false", "quorate.present_shard_of(schema) THEN true"}},
+		tests:   []string{"replication/catalog TestDrawsUnderAnOldSnapshot/new_shard"},
+	},
+	{
 		name:    "no counts mean no draws",
 		breaks:  "the statistics acquit a transaction although track_counts is off",
 		objects: []edit{{"draws", "pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on' OR ", ""}},

@@ -32,6 +32,20 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
                   WHERE d.refclassid = 'pg_namespace'::regclass AND d.refobjid = 'quorate'::regnamespace AND d.classid = 'pg_class'::regclass)
 $$;
 
+-- make_present_shard_of creates a function that names the shard of a schema, or '' for main. It has quorate.shard in its text, because
+-- a transaction that keeps its snapshot sees that table as it was, and functions as they are.
+CREATE OR REPLACE FUNCTION quorate.make_present_shard_of() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $make$
+BEGIN
+    -- One snapshot shows both the table and the function, so only a transaction that has changed the table replaces the function.
+    PERFORM quorate.ensure_function('quorate.present_shard_of(text)',
+            format('CREATE OR REPLACE FUNCTION quorate.present_shard_of(schema text) RETURNS text LANGUAGE sql STABLE AS $map$%s$map$', due.body))
+       FROM (SELECT format($$SELECT coalesce(%L::pg_catalog.jsonb OPERATOR(pg_catalog.->>) schema, '')$$,
+                           replace(coalesce(jsonb_object_agg(n.name, s.name), '{}')::text, '$', E'\\u0024')) -- no name ends the quotation
+               FROM quorate.shard s, unnest(s.schemas) n (name)) due (body)
+      WHERE NOT EXISTS (SELECT FROM pg_proc p WHERE p.oid = to_regprocedure('quorate.present_shard_of(text)') AND p.prosrc = due.body);
+END $make$;
+
 -- draws_only_from is true if the running transaction has certainly drawn only from sequences of a log, and keeps their
 -- gates open. False means that it is not known. It spares check_draws a copy of the lock table, during which no session
 -- can take a lock.
@@ -40,6 +54,9 @@ $$;
 -- DISCARD SEQUENCES resets the count, and the session publishes it only between transactions. The counts may include
 -- reads and earlier transactions, which only adds suspects. A cached value needs no page, so a sequence with a cache is
 -- always a suspect.
+--
+-- A snapshot that the transaction keeps does not show a newer sequence. The session cannot have cached such a sequence's row of
+-- pg_sequence, so nextval has searched that catalog's index, which is counted too.
 --
 -- A page of pg_sequence lists about ninety sequences. The counts of four pages cost as much as the lock table of an idle
 -- server, which grows with the running writers. So a further page is read for every two transactions that have begun
@@ -64,7 +81,10 @@ BEGIN
     suspects := ARRAY(SELECT q.seqrelid FROM pg_catalog.pg_sequence q
                        WHERE CASE WHEN q.seqcache OPERATOR(pg_catalog.>) 1 OR pg_catalog.pg_stat_get_xact_blocks_fetched(q.seqrelid) OPERATOR(pg_catalog.>) 0
                              THEN q.seqrelid OPERATOR(pg_catalog.<>) ALL (quorate.own_sequences()) END);
-    IF pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on' OR pg_catalog.cardinality(suspects) OPERATOR(pg_catalog.>) 40 THEN
+    IF pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on' OR pg_catalog.cardinality(suspects) OPERATOR(pg_catalog.>) 40
+       OR pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.<>) 'read committed'
+          AND (pg_catalog.pg_stat_get_xact_numscans('pg_catalog.pg_sequence_seqrelid_index'::pg_catalog.regclass) OPERATOR(pg_catalog.>) 0
+               OR pg_catalog.current_setting('ignore_system_indexes') OPERATOR(pg_catalog.=) 'on') THEN
         RETURN false;
     END IF;
     FOREACH suspect IN ARRAY suspects LOOP
@@ -72,7 +92,9 @@ BEGIN
         CONTINUE WHEN schema OPERATOR(pg_catalog.=) cleared;
         SELECT s.name, s.apart INTO shard, apart FROM quorate.shard s WHERE schema OPERATOR(pg_catalog.=) ANY (s.schemas);
         -- A mere suspicion must not keep a gate of another log from closing, so only those of this log are read.
-        IF (CASE WHEN log OPERATOR(pg_catalog.<>) 'main' THEN shard OPERATOR(pg_catalog.=) log -- the transaction has entered by that gate
+        IF (CASE WHEN pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.<>) 'read committed'
+                      AND coalesce(shard, '') OPERATOR(pg_catalog.<>) quorate.present_shard_of(schema) THEN false
+                 WHEN log OPERATOR(pg_catalog.<>) 'main' THEN shard OPERATOR(pg_catalog.=) log -- the transaction has entered by that gate
                  WHEN shard IS NULL THEN pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started()
                  WHEN NOT apart THEN quorate.gate(shard) OPERATOR(pg_catalog.=) log END) IS NOT TRUE THEN
             RETURN false;
@@ -171,20 +193,29 @@ BEGIN
 END $$;
 
 -- refuse_draws finds the transaction's sequences among its locks, and fails if it has drawn from one outside a log.
+-- It asks the server's caches for their kinds and schemas, because the transaction's snapshot may be older than those.
 CREATE OR REPLACE FUNCTION quorate.refuse_draws(log text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
     drawn record;
 BEGIN
-    FOR drawn IN SELECT c.oid::regclass AS sequence, c.relpersistence = 'p' AS logged, coalesce(s.name, quorate.shard()) AS shard
-                   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace LEFT JOIN quorate.shard s ON n.nspname = ANY (s.schemas)
-                  WHERE c.oid = ANY (ARRAY(SELECT l.relation FROM pg_lock_status() l WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock'))
-                    AND c.relkind = 'S' AND c.relpersistence <> 't' AND n.nspname <> 'quorate' LOOP
+    FOR drawn IN SELECT l.relation::regclass AS sequence, l.relpersistence IS DISTINCT FROM 'u' AS logged, coalesce(s.name, quorate.shard()) AS shard,
+                        quorate.keeps_snapshot() AND coalesce(s.name, '') <> quorate.present_shard_of(o.object_names[1]) AS moved
+                   FROM (SELECT l.relation, c.relpersistence
+                           FROM pg_lock_status() l LEFT JOIN LATERAL (SELECT c.relkind, c.relpersistence FROM pg_class c WHERE c.oid = l.relation OFFSET 0) c ON true
+                          WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation <> ALL (quorate.own_sequences())
+                            AND (c.relkind IS NULL OR c.relkind = 'S' AND c.relpersistence <> 't') OFFSET 0) l
+                  CROSS JOIN pg_identify_object_as_address('pg_class'::regclass, l.relation, 0) o
+                   LEFT JOIN quorate.shard s ON o.object_names[1] = ANY (s.schemas)
+                  WHERE o.type = 'sequence' AND o.object_names[1] <> 'quorate' LOOP
         -- Looking into the gate also keeps it open until the transaction has ended.
-        CONTINUE WHEN quorate.gate(drawn.shard) = log;
+        CONTINUE WHEN NOT drawn.moved AND quorate.gate(drawn.shard) = log;
         CONTINUE WHEN NOT quorate.has_drawn(drawn.sequence)
-            AND NOT (drawn.logged AND quorate.gate(drawn.shard) IS NULL AND quorate.was_drawn_from(drawn.sequence));
+            AND NOT (drawn.logged AND (drawn.moved OR quorate.gate(drawn.shard) IS NULL) AND quorate.was_drawn_from(drawn.sequence));
         PERFORM quorate.use_up(drawn.sequence);
+        IF drawn.moved THEN
+            PERFORM quorate.refuse_old_snapshot('the shard', drawn.sequence);
+        END IF;
         IF quorate.log_of(drawn.shard) = log THEN -- a folded shard that is being handed over
             PERFORM quorate.refuse(drawn.shard, 'nextval()');
         END IF;

@@ -316,7 +316,7 @@ DECLARE
 BEGIN
     SELECT s.apart INTO was_apart FROM quorate.shard s WHERE s.name = place_shard.shard AND s.decided = place_shard.decided;
     IF FOUND THEN
-        PERFORM quorate.make_gate(shard, number), quorate.make_tell_id(), quorate.make_fence();
+        PERFORM quorate.make_gate(shard, number), quorate.make_tell_id(), quorate.make_fence(), quorate.make_present_shard_of();
         IF was_apart THEN
             PERFORM quorate.place_fences(shard);
         ELSE
@@ -333,7 +333,7 @@ BEGIN
         UPDATE quorate.shard s SET schemas = ARRAY(SELECT n FROM unnest(s.schemas) n WHERE n <> ALL (place_shard.schemas))
          WHERE s.name <> place_shard.shard AND s.schemas && place_shard.schemas;
     END IF;
-    PERFORM quorate.make_tell_id(), quorate.make_fence(), quorate.place_fences(shard);
+    PERFORM quorate.make_tell_id(), quorate.make_fence(), quorate.make_present_shard_of(), quorate.place_fences(shard);
 END $$;
 
 -- move_gate opens a shard's gate for a log or, without one, closes it. Like open_fence
