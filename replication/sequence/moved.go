@@ -71,6 +71,7 @@ func (s *Sampler) moved(ctx context.Context, need serverwal.Need, changed bool) 
 		s.follow = false // the part of the WAL that was read may be lost
 		return Sample{}, fmt.Errorf("sample the sequences that moved: %w", err)
 	}
+	sample.Unknown = len(s.waiting) > 0
 	return sample, nil
 }
 

@@ -11,6 +11,8 @@ type Sample struct {
 	At     time.Time
 	Whole  bool
 	States []State
+	// Unknown says that a further sequence has moved, which the catalogs do not show yet.
+	Unknown bool
 
 	// Of one that is not Whole.
 	gone []name         // dropped since the previous sample

@@ -45,6 +45,7 @@ type marker struct {
 	told     *shard.Scope // of the last sample; nil: the next one reads all sequences
 	need     wal.Need     // of the last sample
 	sampled  time.Time
+	searched time.Time // when endDraws last ran
 	moved    time.Time // when a sample of this leader last had work
 	refusing pgserver.PeriodicCheck
 	sampling pgserver.PeriodicCheck
@@ -135,10 +136,10 @@ func (m *marker) await(ctx context.Context) (r round, wanted bool) {
 func (m *marker) take(ctx context.Context, sampler *sequence.Sampler, r *round) (taken bool, pause time.Duration, _ error) {
 	mu, l, sc := m.region.mu, m.region.ledger, r.scope
 	leads, elsewhere := len(sc.Led) > 0, catalog.Schemas(sc.Elsewhere)
-	if sc.Follows && (r.asked || leads) {
-		// This region follows: its clients must not see values that the leader hands out as well.
-		ended, err := catalog.EndDraws(ctx, m.session, elsewhere)
-		m.region.noteDraws(m.database.Log, ended)
+	// Where clients write, the search for draws copies the lock table. So a region that leads another log
+	// searches only now and then, and when its sample gives a reason.
+	if sc.Follows && (r.asked && !leads || leads && time.Since(m.searched) >= sampleInterval) {
+		err := m.endDraws(ctx, elsewhere)
 		if err == nil && !leads {
 			m.cover(r.upTo)
 		}
@@ -165,6 +166,13 @@ func (m *marker) take(ctx context.Context, sampler *sequence.Sampler, r *round) 
 	if !m.within(sc) {
 		return false, 0, nil
 	}
+	if sc.Follows && leads && (!m.continues(sc) || mayShowDraw(r.sample, elsewhere)) {
+		err := m.endDraws(ctx, elsewhere)
+		if fatal := m.refusing.Outcome(m.session, err); err != nil {
+			m.told = nil // the moves in this sample are lost
+			return false, drawsEvery, fatal
+		}
+	}
 	if leads && !m.continues(sc) {
 		m.moved = time.Now()
 	}
@@ -173,6 +181,20 @@ func (m *marker) take(ctx context.Context, sampler *sequence.Sampler, r *round) 
 		return true, 0, m.refusing.Outcome(m.session, m.useUpStrays(ctx, r.sample, elsewhere))
 	}
 	return true, 0, nil
+}
+
+// endDraws ends the sessions that have drawn from sequences which another region leads, because that one hands out the same values.
+func (m *marker) endDraws(ctx context.Context, elsewhere catalog.Schemas) error {
+	ended, err := catalog.EndDraws(ctx, m.session, elsewhere)
+	m.region.noteDraws(m.database.Log, ended)
+	m.searched = time.Now()
+	return err
+}
+
+// mayShowDraw reports whether a sequence that another region leads may have moved. A COMMIT that has only drawn waits because
+// of the sequence's WAL record, which precedes its own. So a sample has that move before the COMMIT can be confirmed.
+func mayShowDraw(sample sequence.Sample, elsewhere catalog.Schemas) bool {
+	return sample.Unknown || slices.ContainsFunc(sample.States, func(s sequence.State) bool { return elsewhere.Has(s.Schema) })
 }
 
 // sample also finds out which of the transactions that changed the schema have a known outcome, because a new or renamed

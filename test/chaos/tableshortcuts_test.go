@@ -27,6 +27,12 @@ var mutantsOfShortCuts = []mutant{
 		tests:   []string{"replication/catalog TestDrawsUnderAnOldSnapshot/new_shard"},
 	},
 	{
+		name:   "a moved sequence is no reason to search",
+		breaks: "a region that leads one log confirms a draw from another log's sequence, unless its periodic search meets it",
+		edits:  []edit{{"sidecar/region/sequences.go", "|| mayShowDraw(r.sample, elsewhere))", "|| !ON && mayShowDraw(r.sample, elsewhere))"}},
+		tests:  []string{"test/cluster TestLeaderOfOneLogRefusesDrawsFromAnother"},
+	},
+	{
 		name:    "no counts mean no draws",
 		breaks:  "the statistics acquit a transaction although track_counts is off",
 		objects: []edit{{"draws", "pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on' OR ", ""}},
