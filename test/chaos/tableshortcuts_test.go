@@ -17,13 +17,13 @@ var mutantsOfShortCuts = []mutant{
 	{
 		name:    "a sequence that the snapshot lacks is not drawn from",
 		breaks:  "the statistics acquit a transaction that has drawn from a sequence which is newer than its snapshot",
-		objects: []edit{{"draws", "index'::pg_catalog.regclass) OPERATOR(pg_catalog.>) 0", "index'::pg_catalog.regclass) OPERATOR(pg_catalog.<) 0"}},
+		objects: []edit{{"draws", "index'::regclass) > 0", "index'::regclass) < 0"}},
 		tests:   []string{"replication/catalog TestDrawsUnderAnOldSnapshot/new_sequence"},
 	},
 	{
 		name:    "an old snapshot knows a sequence's shard",
 		breaks:  "the statistics acquit a transaction that has drawn from a sequence which has left its shard since its snapshot",
-		objects: []edit{{"draws", "quorate.present_shard_of(schema) THEN false", "quorate.present_shard_of(schema) THEN true"}},
+		objects: []edit{{"draws", "quorate.present_shard_of(schema) THEN", "quorate.present_shard_of(schema) AND false THEN"}},
 		tests:   []string{"replication/catalog TestDrawsUnderAnOldSnapshot/new_shard"},
 	},
 	{

@@ -46,6 +46,24 @@ BEGIN
       WHERE NOT EXISTS (SELECT FROM pg_proc p WHERE p.oid = to_regprocedure('quorate.present_shard_of(text)') AND p.prosrc = due.body);
 END $make$;
 
+-- snapshot_may_hide_draws is for a transaction that keeps its snapshot. That may show one of the suspects in its former shard, or
+-- lack a newer sequence. The session cannot have cached such a sequence's row of pg_sequence, so nextval has searched
+-- that catalog's index, which the statistics count.
+CREATE OR REPLACE FUNCTION quorate.snapshot_may_hide_draws(suspects oid[]) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    suspect oid;
+    schema  text;
+BEGIN
+    FOREACH suspect IN ARRAY suspects LOOP
+        schema := (pg_identify_object_as_address('pg_class'::regclass, suspect, 0)).object_names[1];
+        IF coalesce((SELECT s.name FROM quorate.shard s WHERE schema = ANY (s.schemas)), '') <> quorate.present_shard_of(schema) THEN
+            RETURN true;
+        END IF;
+    END LOOP;
+    RETURN pg_stat_get_xact_numscans('pg_sequence_seqrelid_index'::regclass) > 0 OR current_setting('ignore_system_indexes') = 'on';
+END $$;
+
 -- draws_only_from is true if the running transaction has certainly drawn only from sequences of a log, and keeps their
 -- gates open. False means that it is not known. It spares check_draws a copy of the lock table, during which no session
 -- can take a lock.
@@ -54,9 +72,6 @@ END $make$;
 -- DISCARD SEQUENCES resets the count, and the session publishes it only between transactions. The counts may include
 -- reads and earlier transactions, which only adds suspects. A cached value needs no page, so a sequence with a cache is
 -- always a suspect.
---
--- A snapshot that the transaction keeps does not show a newer sequence. The session cannot have cached such a sequence's row of
--- pg_sequence, so nextval has searched that catalog's index, which is counted too.
 --
 -- A page of pg_sequence lists about ninety sequences. The counts of four pages cost as much as the lock table of an idle
 -- server, which grows with the running writers. So a further page is read for every two transactions that have begun
@@ -82,9 +97,7 @@ BEGIN
                        WHERE CASE WHEN q.seqcache OPERATOR(pg_catalog.>) 1 OR pg_catalog.pg_stat_get_xact_blocks_fetched(q.seqrelid) OPERATOR(pg_catalog.>) 0
                              THEN q.seqrelid OPERATOR(pg_catalog.<>) ALL (quorate.own_sequences()) END);
     IF pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on' OR pg_catalog.cardinality(suspects) OPERATOR(pg_catalog.>) 40
-       OR pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.<>) 'read committed'
-          AND (pg_catalog.pg_stat_get_xact_numscans('pg_catalog.pg_sequence_seqrelid_index'::pg_catalog.regclass) OPERATOR(pg_catalog.>) 0
-               OR pg_catalog.current_setting('ignore_system_indexes') OPERATOR(pg_catalog.=) 'on') THEN
+       OR pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.<>) 'read committed' AND quorate.snapshot_may_hide_draws(suspects) THEN
         RETURN false;
     END IF;
     FOREACH suspect IN ARRAY suspects LOOP
@@ -92,9 +105,7 @@ BEGIN
         CONTINUE WHEN schema OPERATOR(pg_catalog.=) cleared;
         SELECT s.name, s.apart INTO shard, apart FROM quorate.shard s WHERE schema OPERATOR(pg_catalog.=) ANY (s.schemas);
         -- A mere suspicion must not keep a gate of another log from closing, so only those of this log are read.
-        IF (CASE WHEN pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.<>) 'read committed'
-                      AND coalesce(shard, '') OPERATOR(pg_catalog.<>) quorate.present_shard_of(schema) THEN false
-                 WHEN log OPERATOR(pg_catalog.<>) 'main' THEN shard OPERATOR(pg_catalog.=) log -- the transaction has entered by that gate
+        IF (CASE WHEN log OPERATOR(pg_catalog.<>) 'main' THEN shard OPERATOR(pg_catalog.=) log -- the transaction has entered by that gate
                  WHEN shard IS NULL THEN pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started()
                  WHEN NOT apart THEN quorate.gate(shard) OPERATOR(pg_catalog.=) log END) IS NOT TRUE THEN
             RETURN false;
