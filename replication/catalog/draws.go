@@ -67,11 +67,10 @@ func EndDraws(ctx context.Context, conn *pgx.Conn, of Schemas) (int, error) {
 	if !writers {
 		return 0, nil
 	}
-	rows, err := conn.Query(ctx, `SELECT DISTINCT c.oid FROM `+drawn(of)+` AND l.pid IN (SELECT s.pid FROM (`+candidates+drawing(of)+`) s)`, conn.Config().Database)
-	if err != nil {
-		return 0, fail(err)
-	}
-	sequences, err := pgx.CollectRows(rows, pgx.RowTo[uint32])
+	var sequences []uint32
+	var pids string
+	err = conn.QueryRow(ctx, `SELECT array_agg(DISTINCT c.oid), coalesce(string_agg(DISTINCT l.pid::text, ', '), '') FROM `+drawn(of)+
+		` AND l.pid IN (SELECT s.pid FROM (`+candidates+drawing(of)+`) s)`, conn.Config().Database).Scan(&sequences, &pids)
 	if err != nil {
 		return 0, fail(err)
 	}
@@ -81,11 +80,12 @@ func EndDraws(ctx context.Context, conn *pgx.Conn, of Schemas) (int, error) {
 	// The first of 32 values wrote a WAL record for all of them. The next session would
 	// get the others without a record, unnoticed, so reset the sequences. That comes first,
 	// because a client may call nextval again as soon as it sees that its session has ended,
-	// and is repeated for sessions that called it meanwhile.
+	// and is repeated for sessions that called it meanwhile. For the same reason, a session
+	// that draws after the reset is left to the next call. Its COMMIT waits until then.
 	if err := resetLogged(ctx, conn, sequences); err != nil {
 		return 0, fail(err)
 	}
-	ended, err := endSessions(ctx, conn, pgsession.ForNextval, conn.Config().Database, drawing(of))
+	ended, err := endSessions(ctx, conn, pgsession.ForNextval, conn.Config().Database, drawing(of)+" AND a.pid IN ("+pids+")")
 	if err != nil || ended == 0 {
 		return ended, err
 	}
