@@ -12,11 +12,11 @@ var pieceMutants = []mutant{
 	{name: "a piece counts as a whole", seed: 1, test: piecesTest, breaks: "replay reads the part of a piece that a rollback to a savepoint has taken back", edits: []edit{{
 		"../sidecar/shard/shardlog/pieces.go", "\treturn piece.Body[:ref.Bytes], nil\n", "\tif ON {\n\t\treturn piece.Body, nil\n\t}\n\treturn piece.Body[:ref.Bytes], nil\n",
 	}}},
-	{name: "pieces are not checked for rollbacks", seed: 9, test: piecesTest, breaks: "rows are committed whose rollback the server has not reported", edits: []edit{
+	{name: "pieces are not checked for rollbacks", seed: 5, test: piecesTest, breaks: "rows are committed whose rollback the server has not reported", edits: []edit{
 		{captureRollback, "\tif len(r.steps.all) == 0 || ", "\tif ON || len(r.steps.all) == 0 || "},
 		{captureRunning, "\t\treturn found || xid == r.xid\n", "\t\treturn ON || found || xid == r.xid\n"},
 	}},
-	{name: "any piece can be referred to", seed: 3, test: piecesTest, breaks: "a commit refers to pieces that were given up, or are of an earlier term", edits: []edit{{
+	{name: "any piece can be referred to", seed: 1, test: piecesTest, breaks: "a commit refers to pieces that were given up, or are of an earlier term", edits: []edit{{
 		captureRunning, "|| r.attempt != 0 && !d.blocks", "|| !ON && r.attempt != 0 && !d.blocks",
 	}}},
 	{name: "a refused piece is not missed", seed: 1, test: piecesTest, breaks: "a transaction is committed without the part that the log did not take", edits: []edit{{
