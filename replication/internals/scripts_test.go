@@ -62,6 +62,7 @@ var breakages = []breakage{
 	{probe: "sequence_state", says: "not null before", sabotage: replaced("pg_sequence_last_value", "regclass", "RETURNS bigint RETURN 1")},
 	{probe: "sequence_state", says: "keeps no RowExclusiveLock", sabotage: replaced("pg_sequence_last_value", "regclass", "RETURNS bigint RETURN NULL::bigint")},
 	{probe: "sequence_state", says: "neither counts log_cnt down", sabotage: replaced("pg_current_wal_insert_lsn", "", "RETURNS pg_lsn RETURN '0/1'::pg_lsn")},
+	{probe: "fetched_pages", says: "as a search of pg_sequence", sabotage: replaced("pg_stat_get_xact_numscans", "oid", "RETURNS bigint RETURN 0")},
 	{probe: "fetched_pages", says: "is not counted", sabotage: replaced("pg_stat_get_xact_blocks_fetched", "oid", "RETURNS bigint RETURN 0")},
 	{probe: "fetched_pages", says: "does not last", from: "SELECT nextval('quorate_probe.counted') AS undone;", to: ""},
 	{probe: "folded_answers", says: "outlasts the reset", from: "'quorate_probe.opened'::regclass", to: "NULL"},

@@ -3,7 +3,11 @@ CREATE SCHEMA quorate_probe;
 CREATE SEQUENCE quorate_probe.counted;
 CREATE FUNCTION pg_temp.fetched() RETURNS bigint LANGUAGE sql RETURN pg_stat_get_xact_blocks_fetched('quorate_probe.counted'::regclass);
 CREATE TEMP TABLE counts AS SELECT 0 AS step, pg_temp.fetched() AS pages;
+CREATE FUNCTION pg_temp.searched() RETURNS bigint LANGUAGE sql RETURN pg_stat_get_xact_numscans('pg_sequence_seqrelid_index'::regclass);
+CREATE TEMP TABLE searches AS SELECT pg_temp.searched() AS earlier;
 SELECT nextval('quorate_probe.counted');
+SELECT pg_temp.expect(pg_temp.searched() > earlier OR current_setting('ignore_system_indexes') = 'on',
+    'the first nextval of a sequence is not counted as a search of pg_sequence') FROM pg_temp.searches;
 INSERT INTO pg_temp.counts VALUES (1, pg_temp.fetched());
 SELECT setval('quorate_probe.counted', 7);
 INSERT INTO pg_temp.counts VALUES (2, pg_temp.fetched());
