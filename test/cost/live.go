@@ -18,8 +18,8 @@ import (
 	"quorate/deploy/sandbox/postgres"
 )
 
-// liveCluster is a sandbox whose servers run under callgrind, beside their sidecars. Callgrind counts only in the backends
-// in which it is told to, so the others are fast enough. The follower is a learner, which replays as a voter does, and does
+// liveCluster is a sandbox whose servers run under callgrind, beside their sidecars. Callgrind counts only in chosen
+// backends, so the others are fast enough. The follower is a learner, which replays as a voter does, and does
 // not take over from a slow leader.
 type liveCluster struct {
 	sandbox       *sandbox.Supervisor

@@ -57,7 +57,7 @@ var consensusMutants = []mutant{
 	{name: "learners vote", seed: 2, breaks: "learners are counted as voters", edits: []edit{{
 		"quorum.go", "			if x.Kind.votes() {\n				bit, ok", "			if x.Kind.votes() || ON {\n				bit, ok",
 	}}},
-	{name: "acks stay with the index", seed: 75, breaks: "a change numbers the members anew, and acknowledgements stay with the numbers", edits: []edit{{
+	{name: "acks stay with the index", seed: 75, breaks: "a change renumbers the members, and acknowledgements stay with the numbers", edits: []edit{{
 		"quorum.go", "				r.log.places[i].acks &^= 1 << p.index\n", "				if !ON {\n					r.log.places[i].acks &^= 1 << p.index\n				}\n",
 	}, {
 		"quorum.go", "	r.bits = kept\n", "	if ON {\n		kept = bitTable{}\n		kept.ids[0] = r.cfg.ID\n	}\n	r.bits = kept\n",
