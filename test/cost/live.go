@@ -65,7 +65,7 @@ func (c *liveCluster) start(ctx context.Context) (err error) {
 	if err := c.run(ctx, "", slices.Concat([]string{"CREATE ROLE " + ordinaryRole, createTable}, gridSchema(), firstDraws())...); err != nil {
 		return err
 	}
-	if err := c.sandbox.AwaitReady(ctx); err != nil {
+	if err := errors.Join(c.sandbox.AwaitReady(ctx), c.awaitStatistics(ctx)); err != nil {
 		return err
 	}
 	for i, r := range c.regions {
@@ -90,6 +90,29 @@ func (c *liveCluster) start(ctx context.Context) (err error) {
 		}
 	}
 	return c.startSidecars(ctx)
+}
+
+// awaitStatistics returns when the follower has repeated the ANALYZE of the grid's tables, which it does some seconds after
+// the leader. During a count, each such ANALYZE would make replay check its cached plans and make some of them again.
+func (c *liveCluster) awaitStatistics(ctx context.Context) error {
+	const pending = `SELECT relation::regclass::text FROM quorate.analyze_queue UNION ALL
+		SELECT relid::regclass::text FROM pg_stat_user_tables WHERE schemaname <> 'quorate' AND last_analyze IS NULL`
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	conn, err := pgconn.Connect(ctx, c.regions[liveFollower].DSN)
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx)
+	for {
+		table, err := queryText(ctx, conn, pending)
+		if err != nil || table == "" {
+			return err
+		}
+		if err := sleep(ctx, 100*time.Millisecond); err != nil {
+			return fmt.Errorf("wait until the follower has analyzed %s: %w", table, err)
+		}
+	}
 }
 
 // startSidecars starts those that do not run, and opens the client's session.
