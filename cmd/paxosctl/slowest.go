@@ -72,7 +72,7 @@ func printSlowest(w io.Writer, v admin.SlowestView, within time.Duration) error 
 	printCauses(w, v.Commits)
 	if v.CoveredMS < inMilliseconds(within) {
 		covered := (time.Duration(v.CoveredMS) * time.Millisecond).Truncate(100 * time.Millisecond)
-		fmt.Fprintf(w, "The list covers only the last %v of %v, because the regions have forgotten older commits.\n", covered, within)
+		fmt.Fprintf(w, "The list is complete only for the last %v of %v, because a region has restarted or has forgotten older commits.\n", covered, within)
 	}
 	for _, region := range slices.Sorted(maps.Keys(v.Unanswered)) {
 		if _, err := fmt.Fprintf(w, "%s: its commits are missing; %s\n", region, printable(oneLine.Replace(v.Unanswered[region]))); err != nil {

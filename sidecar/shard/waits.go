@@ -55,7 +55,7 @@ func (set *Set) Traces() bool { return set.tracer != nil }
 func (cm *Commits) Released(p *Position, now time.Time) {
 	c := p.Note
 	slot, effective := cm.shard.account.Own.SlotAt(p.LSN)
-	if c == nil || !effective {
+	if c == nil || !effective || cm.recent.Predates(p.Header) {
 		return
 	}
 	if c.Proposed.IsZero() {

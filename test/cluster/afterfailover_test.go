@@ -76,6 +76,43 @@ func TestWhatAnOperatorSeesAfterAFailover(t *testing.T) {
 	c.awaitAnswer(t, "r2", "SELECT concat(rows, ' ', bytes) FROM quorate.log WHERE slot = "+fmt.Sprint(trace.Slot), fmt.Sprint(trace.Rows, " ", trace.Bytes))
 }
 
+// The commit is confirmed only by the next sidecar, long after its client has gone.
+func TestSidecarsDowntimeIsNoCommitsWait(t *testing.T) {
+	t.Parallel()
+	c := Start(t, Options{Regions: 3})
+	leader := c.Leader()
+	c.Exec(leader, "CREATE TABLE orders (id int PRIMARY KEY)")
+	c.AwaitEqual()
+	for _, region := range c.without(leader) { // so that the same region leads again, and the commit becomes effective
+		c.KillNow(region, sandbox.Postgres)
+	}
+	writer := c.Connect(leader)
+	must(t, writer, "BEGIN", "INSERT INTO orders VALUES (1)")
+	var xid uint64
+	if err := writer.QueryRow(t.Context(), "SELECT pg_current_xact_id()::text::bigint").Scan(&xid); err != nil {
+		t.Fatal(err)
+	}
+	c.KillNow(leader, sandbox.Sidecar)
+	returned := c.waitsIn(leader, writer, "COMMIT")
+	must(t, c.Connect(leader), fmt.Sprint("SELECT pg_terminate_backend(", writer.PgConn().PID(), ")"))
+	if returned() == nil {
+		t.Fatal("the COMMIT of a terminated session has succeeded")
+	}
+	c.StartAgain(leader)
+	c.Exec(c.Leader(leader), "INSERT INTO orders VALUES (2)")
+
+	var slowest admin.SlowestView
+	if err := json.Unmarshal([]byte(c.Command("trace", "--slowest", "--since", "10m", "-o", "json")), &slowest); err != nil {
+		t.Fatal(err)
+	}
+	if len(slowest.Commits) == 0 || slices.ContainsFunc(slowest.Commits, func(commit admin.SlowCommitView) bool { return commit.Xid == xid }) {
+		t.Errorf("the list should have the commit after the restart, and not transaction %d: %+v", xid, slowest.Commits)
+	}
+	if slowest.CoveredMS >= float64((10 * time.Minute).Milliseconds()) {
+		t.Errorf("the list claims to be complete for %.0f ms, although the leader has restarted", slowest.CoveredMS)
+	}
+}
+
 type logSize struct {
 	Bytes uint64 `json:"log_bytes"`
 }

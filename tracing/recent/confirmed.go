@@ -47,7 +47,6 @@ func (c *Commits) Confirmed(slot paxosgroup.Slot, commit *wait.Commit) (chosen t
 	r.note(Proposed, commit.Proposed)
 	r.note(Confirmed, commit.Confirmed)
 	c.confirmed = max(c.confirmed, slot)
-	r.at[Chosen] = r.learned
 	chosen, _ = r.At(Chosen)
 	return chosen, true
 }
@@ -131,7 +130,8 @@ func (c *Commits) ConfirmedSince(since time.Time, visit func(Confirmation)) (com
 	return slot <= old
 }
 
-// ForgottenSince returns for how long after a time commits were confirmed that have lost their place to newer ones.
+// ForgottenSince returns for how long after a time commits were confirmed that have lost their place to newer ones, or
+// may have been confirmed before a restart.
 func (c *Commits) ForgottenSince(since time.Time) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -10,7 +10,6 @@
 package recent
 
 import (
-	"cmp"
 	"sync"
 	"time"
 
@@ -67,10 +66,10 @@ type Commit struct {
 	EndLSN      entry.LSN
 	Explanation
 
-	term    paxosgroup.Ballot // with number: which entry it is
-	number  uint64
-	learned int64          // when this process learned that the entry is effective; 0: it has not
-	at      [moments]int64 // nanoseconds since 1970 by this region's clock; 0: not seen
+	term      paxosgroup.Ballot // with number: which entry it is
+	number    uint64
+	effective bool
+	at        [moments]int64 // nanoseconds since 1970 by this region's clock; 0: not seen
 }
 
 // At returns when a moment was, and whether it was seen.
@@ -89,7 +88,7 @@ type Commits struct {
 	begun     time.Time       // when this memory was made
 	old       paxosgroup.Slot // see Begin
 	confirmed paxosgroup.Slot // the highest that was confirmed or answered
-	forgotten int64           // when the newest of these returned that has lost its place
+	forgotten int64           // up to when commits may have returned that are not remembered
 	ring      [][]Commit      // in parts, which are made when they are needed; a slot is at the slot modulo its size
 }
 
@@ -104,6 +103,15 @@ func (c *Commits) Begin(old paxosgroup.Slot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.old = old
+	if old > 0 {
+		c.forgotten = c.begun.UnixNano()
+	}
+}
+
+// Predates reports whether a transaction committed before this process began. Then nobody has measured its wait:
+// its client may have got an answer or an error long ago, or may have been waiting all the time.
+func (c *Commits) Predates(h entry.Header) bool {
+	return !h.CommitTime.IsZero() && h.CommitTime.Before(c.begun)
 }
 
 func (c *Commits) of(slot paxosgroup.Slot) *Commit {
@@ -122,7 +130,7 @@ func (c *Commits) entry(slot paxosgroup.Slot, e *paxosgroup.Entry) *Commit {
 		return nil
 	case r.Slot == slot && r.term == e.Term && r.number == e.Number:
 		return r
-	case r.Slot == slot && r.learned != 0: // another entry was chosen there
+	case r.Slot == slot && r.effective: // another entry was chosen there
 		return nil
 	}
 	c.forgotten = max(c.forgotten, r.returned())
@@ -142,14 +150,13 @@ func (c *Commits) Accepted(e paxosgroup.SlotEntry, received, flushed time.Time) 
 }
 
 // Chosen notes when an entry was known to be effective, and which commit it is. A commit that is older than this
-// process may have been chosen long before, so it gets that time only if Confirmed shows that its client still waited.
+// process may have been chosen long before, so it gets no time.
 func (c *Commits) Chosen(d *paxosgroup.Delivered, h entry.Header, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if r := c.entry(d.Slot, &d.Entry); r != nil {
-		r.Xid, r.EndLSN = h.Xid, h.EndLSN
-		r.learned = cmp.Or(r.learned, now.UnixNano())
-		if h.CommitTime.IsZero() || h.CommitTime.After(c.begun) {
+		r.Xid, r.EndLSN, r.effective = h.Xid, h.EndLSN, true
+		if !c.Predates(h) {
 			r.note(Chosen, now)
 		}
 	}

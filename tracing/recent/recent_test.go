@@ -126,10 +126,15 @@ func TestCommitFromBeforeTheStartHasNoTimeOfChoice(t *testing.T) {
 	if at, seen := r.At(Chosen); seen || r.Xid != 7 {
 		t.Errorf("transaction %d is said to be chosen at %v", r.Xid, at)
 	}
-	// If only the sidecar has restarted, a client may still wait. Its wait is real, and so is the time at which it could end.
-	waiting := wait.Commit{Committed: old.CommitTime, Confirmed: learned.Add(time.Millisecond)}
-	waiting.Header = old
-	if got, first := c.Confirmed(1, &waiting); !first || !got.Equal(learned) {
-		t.Errorf("the commit that waited was chosen at %v, want %v", got, learned)
+}
+
+func TestRestartForgetsEarlierCommits(t *testing.T) {
+	c := New(Size)
+	since := c.begun.Add(-time.Minute)
+	if c.Begin(0); c.ForgottenSince(since) != 0 {
+		t.Errorf("with an empty log, %v are forgotten", c.ForgottenSince(since))
+	}
+	if c.Begin(7); c.ForgottenSince(since) != time.Minute {
+		t.Errorf("%v are forgotten, want the minute before the start", c.ForgottenSince(since))
 	}
 }
