@@ -395,7 +395,7 @@ func TestExitCodes(t *testing.T) {
 		{"no such flag of a command", "shard list --colour", exitUsage, "paxosctl shard list --help"},
 		{"an unknown region to be seeded", "replay seed --region r9 --dir " + dir, exitError, "the cluster has r1, r2, r3"},
 		{"a sandbox that does not run", "status --dir " + stopped, exitUnreachable, "paxosctl dev up --dir " + stopped},
-		{"no region to hand over to", "leader transfer --dir " + dir, exitUsage, "--to is missing"},
+		{"no region to hand over to", "leader transfer --dir " + dir, exitUsage, "which region becomes the leader?"},
 		{"an unknown region to hand over to", "leader transfer --to r9 --dir " + dir, exitError, "no such region: r9; the cluster has r1, r2, r3"},
 		{"the same asked of one region", "leader transfer --to r9 --addr " + c.Region("r2").Address, exitError, "the cluster has r1, r2, r3"},
 		{"asked of a follower", "leader transfer --to r3 --addr " + c.Region("r2").Address, exitError, "ask region r1"},

@@ -59,6 +59,9 @@ is under /var/tmp/quorate-….`,
 					if r.Region == region && strings.Contains(r.State, "paused") {
 						fmt.Fprintf(os.Stderr, "%s: %s, until `%s dev resume %[1]s --dir %[4]s`\n", region, r.State, called, inShell(st.Dir))
 					}
+					if r.Region == region && r.Partitioned {
+						fmt.Fprintf(os.Stderr, "%s: cut off, until `%s dev heal %[1]s --dir %[3]s`\n", region, called, inShell(st.Dir))
+					}
 				}
 				return err
 			}),
@@ -324,7 +327,8 @@ func devDownCommand() *cobra.Command {
 		Long: `Stop every process of the sandbox. Its data stays, and ` + "`up`" + ` starts it again.
 With --remove the data goes too, and nothing is left of the sandbox. Jaeger, if it was
 built for --jaeger, stays in the user's cache for others.`,
-		Args: usage(cobra.NoArgs),
+		Example: "  paxosctl dev down\n  paxosctl dev down --remove",
+		Args:    usage(cobra.NoArgs),
 	}
 	remove := cmd.Flags().Bool("remove", false, "delete the sandbox's data as well")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -359,9 +363,10 @@ built for --jaeger, stays in the user's cache for others.`,
 
 func devStatusCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "status",
-		Short: "Show every region's processes and addresses",
-		Args:  usage(cobra.NoArgs),
+		Use:     "status",
+		Short:   "Show every region's processes and addresses",
+		Example: "  paxosctl dev status\n  paxosctl dev status -o json",
+		Args:    usage(cobra.NoArgs),
 	}
 	output := addOutputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -565,10 +570,11 @@ func takeDir(cmd *cobra.Command, args []string) ([]string, error) {
 // devRegionCommand returns a command that acts on each region named, on all at once.
 func devRegionCommand(name, short, long string, do func(context.Context, *sandbox.Client, string) error) *cobra.Command {
 	return &cobra.Command{
-		Use:   name + " REGION...",
-		Short: short,
-		Long:  long,
-		Args:  usage(cobra.MinimumNArgs(1)),
+		Use:     name + " REGION...",
+		Short:   short,
+		Long:    long,
+		Example: "  paxosctl dev " + name + " r2",
+		Args:    usage(cobra.MinimumNArgs(1)),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := connect(cmd)
 			if err != nil {
@@ -598,6 +604,7 @@ func devPartCommand(name, short, long string, sidecarFlag bool, do func(context.
 		}
 		return do(ctx, c, region, part)
 	})
+	cmd.Example += "\n  paxosctl dev " + name + " r2 r3 --postgres"
 	cmd.Flags().BoolVar(&server, "postgres", false, "PostgreSQL only")
 	if sidecarFlag {
 		cmd.Flags().BoolVar(&sidecar, "sidecar", false, "the sidecar only")
@@ -612,7 +619,8 @@ func devPartitionCommand() *cobra.Command {
 		Long: `Cut regions off from all others, in both directions. Regions named together still
 reach each other; later calls add to the partition. When the command returns, nothing
 arrives any more. Connections stay open and silent, as in a real partition.`,
-		Args: usage(cobra.MinimumNArgs(1)),
+		Example: "  paxosctl dev partition r1\n  paxosctl dev partition r4 r5",
+		Args:    usage(cobra.MinimumNArgs(1)),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := connect(cmd)
 			if err != nil {
@@ -625,8 +633,9 @@ arrives any more. Connections stay open and silent, as in a real partition.`,
 
 func devHealCommand() *cobra.Command {
 	return &cobra.Command{
-		Use:   "heal [REGION...]",
-		Short: "End the partition of the regions named, or all partitions",
+		Use:     "heal [REGION...]",
+		Short:   "End the partition of the regions named, or all partitions",
+		Example: "  paxosctl dev heal\n  paxosctl dev heal r1",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := connect(cmd)
 			if err != nil {

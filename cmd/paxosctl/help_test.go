@@ -21,6 +21,9 @@ func TestHelpBeginsWithExamplesAndRepeatsNothing(t *testing.T) {
 			if parent == root && cmd.GroupID == "" {
 				t.Errorf("%s is under no heading: add it to tasks", cmd.CommandPath())
 			}
+			if !cmd.HasSubCommands() && !cmd.HasExample() {
+				t.Errorf("%s has no example", cmd.CommandPath())
+			}
 			help := helpOf(cmd)
 			if cmd.HasExample() && !strings.HasPrefix(help, "Examples:\n") || strings.Count(help, "Examples:\n") > 1 {
 				t.Errorf("the help of %s should have its examples once, at the start:\n%s", cmd.CommandPath(), help)

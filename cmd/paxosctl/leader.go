@@ -64,7 +64,7 @@ is the region that takes the writes of that shard.`,
 			_, err := fmt.Fprintln(cmd.OutOrStdout(), r.Name)
 			return err
 		}
-		return coded(exitNoLeader, "no region leads at the moment. An election takes about two seconds; if it lasts, see paxosctl status")
+		return coded(exitNoLeader, "no region leads at the moment. An election takes about two seconds, if a majority of the regions answers: paxosctl status says whether one does")
 	}
 	cmd.AddCommand(leaderTransferCommand(a))
 	return cmd
@@ -106,7 +106,7 @@ trips between regions, and some work in the databases.`,
 			*to = args[0]
 		}
 		if *to == "" {
-			return coded(exitUsage, "--to is missing: which region becomes the leader?")
+			return coded(exitUsage, "which region becomes the leader? Name it, as in: leader transfer r2")
 		}
 		view, err := transfer(cmd, a, *shard, *to, *timeout, *force)
 		if err != nil {

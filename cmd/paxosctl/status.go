@@ -113,6 +113,9 @@ func statusCommand(a *addressing) *cobra.Command {
 remaining lease, up to which slot it has chosen and applied the log, and what is wrong.
 A cluster with several databases lists them below.
 
+In the JSON, a region with "reachable": false may still have its last known state, such as
+"role": "leader". The field "leader" at the top names the region that leads now.
+
 The exit code is 0 even if a region is down or none leads; paxosctl leader tells that.`,
 		Example: `  paxosctl status
   paxosctl status --watch

@@ -22,15 +22,17 @@ func NeighbourProblems(neighbours []catalog.Neighbour, replicated string) (probl
 			if pg, ok := errors.AsType[*pgconn.PgError](n.Err); ok && pg.Code == "53300" {
 				p.Mend = "repeat the check when clients have left some connections free"
 			} else if strings.HasPrefix(n.Name, catalog.StrayPrefix) {
-				p.Mend = "Quorate has put it aside and does not need it: save what you can, then DROP DATABASE " + pgx.Identifier{n.Name}.Sanitize()
+				p.Mend = "Quorate has put it aside and does not need it: save what you can, then " + dropLocal(n.Name)
 			}
 		case n.Forgotten:
 			p.Name, p.Text = "scratch_databases", fmt.Sprintf("scratch database %s holds tables and is more than a day old: no other region has it", n.Name)
-			p.Mend = "move what must stay to another server, then DROP DATABASE " + pgx.Identifier{n.Name}.Sanitize()
+			p.Mend = "move what must stay to another server, then " + dropLocal(n.Name)
 		case n.Closed:
 			p.Text = fmt.Sprintf("database %s on this server holds tables, which are closed to writes because it is local and not replicated", n.Name)
 			p.Mend = "paxosctl database replicate -- " + quoted(n.Name) + " # while this region leads; or save it with pg_dump, and drop it"
-			if catalog.AlwaysLocal(n.Name, nil) {
+			if strings.HasPrefix(n.Name, catalog.StrayPrefix) {
+				p.Mend = "Quorate has put it aside and does not need it: save what you need with pg_dump, then " + dropLocal(n.Name)
+			} else if catalog.AlwaysLocal(n.Name, nil) {
 				p.Mend = "move them to a replicated database, such as " + replicated + ", with pg_dump, and drop them here"
 			}
 		default:
@@ -40,4 +42,9 @@ func NeighbourProblems(neighbours []catalog.Neighbour, replicated string) (probl
 		problems = append(problems, p)
 	}
 	return problems
+}
+
+// dropLocal returns the steps that drop a local database, also where transactions are read-only because the region does not lead.
+func dropLocal(database string) string {
+	return "SET default_transaction_read_only = off, then DROP DATABASE " + pgx.Identifier{database}.Sanitize()
 }

@@ -60,7 +60,7 @@ func (e *examination) server(ctx context.Context, db *pgserver.Server, checks []
 	conn, err := db.Connect(ctx, purpose.Doctor)
 	switch {
 	case pgserver.IsCode(err, codeClosed):
-		e.add(diagnosis.SeverityWarning, "postgres", "the database is closed, because it is being repaired or replaced, and was not examined", "paxosctl status --watch")
+		e.add(diagnosis.SeverityWarning, "postgres", "the database is closed and was not examined: the region is starting, or the database is being repaired or replaced", "paxosctl status --watch")
 		return true
 	case well && errors.Is(err, context.DeadlineExceeded):
 		e.leaveOut(checks, within)

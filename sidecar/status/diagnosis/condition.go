@@ -136,7 +136,7 @@ func withoutLeader(v admin.ClusterStatus) admin.Condition {
 	}
 	lost := where(v, func(r admin.RegionStatus) bool { return !r.Reachable && (r.ReplicaID != 0 || r.Standing == "") })
 	return failure(ConditionMajorityLost, "paxosctl recover plan --lost "+strings.ReplaceAll(names(lost), " ", "")+" # only if they are lost for good",
-		"the majority is lost, so that writes wait: %s. If they run, the network is cut. Bring them back if you can: then no commit is lost", describeDown(down, v.Voters, "voting region"))
+		"the majority is lost, so that writes wait: %s. If they run, the network is cut. Bring them back if you can: then no commit is lost. paxosctl doctor has the first step for each", describeDown(down, v.Voters, "voting region"))
 }
 
 // NoSuccessor says why no other region could take over from the leader; empty if one could, or if the leader is the
