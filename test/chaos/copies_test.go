@@ -182,6 +182,9 @@ const mismatchMsg = "database does not match the log"
 // droppedAlone matches the report of a leader that has failed between a DROP DATABASE and its entry.
 var droppedAlone = regexp.MustCompile(`database (made|renamed)_\d+ was dropped in this region alone`)
 
+// repairMeetsUnsendableRow is the report of a leader that was deposed before its stream had reached such a row.
+const repairMeetsUnsendableRow = "cannot be repaired row by row: peek: ERROR: invalid memory alloc request size"
+
 var slotGone = regexp.MustCompile(`replication slot \S+ is gone`)
 
 // explain returns why the region has taken a new copy, or "" if it has taken none. It returns an error if
@@ -200,7 +203,7 @@ func (h history) explain(truncated bool) (explanation string, err error) {
 		switch text := line.Err + line.Reason; {
 		case own && slotGone.MatchString(text):
 			explained = slices.Contains(h.causes, slotDropped)
-		case own && strings.Contains(text, "a row that PostgreSQL cannot send"):
+		case own && strings.Contains(text, "a row that PostgreSQL cannot send"), strings.Contains(text, repairMeetsUnsendableRow):
 			explained = slices.Contains(h.causes, uncapturable)
 		case own && droppedAlone.MatchString(text):
 			explained = h.features.has(withDatabaseCommands)
@@ -265,6 +268,8 @@ func TestCopiesAreJudged(t *testing.T) {
 		{"a disk that no fault has filled", history{true, nil, []logLine{givenUp}, nil}, true, false},
 		{"an oversized transaction", history{true, []cause{oversized}, []logLine{tooLarge}, nil}, false, true},
 		{"an ordinary one beside a full disk", history{true, []cause{diskFilled}, []logLine{tooLarge}, nil}, false, false},
+		{"a repair that meets a row which cannot be sent", history{true, []cause{uncapturable}, []logLine{divergent, noRepair(repairMeetsUnsendableRow)}, nil}, false, true},
+		{"such a row that no fault has written", history{true, []cause{oversized}, []logLine{divergent, noRepair(repairMeetsUnsendableRow)}, nil}, false, false},
 		{"a log at its limit", history{true, nil, []logLine{behind}, nil}, true, true},
 		{"a log that was truncated too soon", history{true, nil, []logLine{behind}, nil}, false, false},
 	} {
