@@ -14,6 +14,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
+	"quorate/replication/replay"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/replaystop"
 )
@@ -73,13 +74,14 @@ func (sts *Stops) retryIn() time.Duration {
 	return retryEvery
 }
 
-// sessionEnded reports whether the server, or its session, ended while it applied an entry.
+// sessionEnded reports whether the server, or its session, ended while it applied an entry, or before. A session that
+// could not renew its connection between two batches is closed, and the next batch may learn that first.
 func sessionEnded(err error) bool {
 	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return strings.HasPrefix(pg.Code, "57P0")
 	}
 	_, network := errors.AsType[*net.OpError](err)
-	return network || errors.Is(err, pgconn.ErrConnClosed) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+	return network || errors.Is(err, replay.ErrClosed) || errors.Is(err, pgconn.ErrConnClosed) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
 // interrupted reports whether replay has only lost its session at slot. That happens

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/replication/replay"
 )
 
 // A restart of PostgreSQL ends the session in which replay applies an entry. It is no stop of
@@ -19,6 +21,7 @@ func TestARestartIsNoStopOfReplay(t *testing.T) {
 	}{
 		{"a restart", &pgconn.PgError{Code: "57P01"}, true},
 		{"a crash", fmt.Errorf("replay slot 4: %w", io.ErrUnexpectedEOF), true},
+		{"a crash between two batches", fmt.Errorf("database south: %w", replay.ErrClosed), true},
 		{"a full disk", &pgconn.PgError{Code: "53100"}, false},
 		{"a cancelled statement", &pgconn.PgError{Code: "57014"}, false},
 		{"an entry that cannot be read", errors.New("unknown kind of entry"), false},
