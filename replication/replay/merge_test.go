@@ -129,6 +129,23 @@ func TestMergedChangesAtRandom(t *testing.T) {
 	}
 }
 
+// Replay updates the rows in which an input of a generated column changes before the others. Here each of these rows takes
+// a unique value that one of the others has just given up, so their updates must not share a statement.
+func TestUniqueValuesChangeHandsBesideGeneratedColumn(t *testing.T) {
+	p := newPair(t)
+	p.both(`CREATE TABLE t (id int PRIMARY KEY, u int UNIQUE, n int, twice int GENERATED ALWAYS AS (2 * n) STORED);
+		INSERT INTO t SELECT g, g, 0 FROM generate_series(0, 100) g`)
+	p.do(`DO $$ BEGIN DELETE FROM t WHERE id = 0; FOR i IN 1..99 BY 2 LOOP
+		UPDATE t SET u = -u WHERE id = i; UPDATE t SET u = i, n = 1 WHERE id = i + 1;
+		END LOOP; END $$`)
+	s := p.connect()
+	p.apply(s, p.transactions())
+	p.same("t")
+	if s.Stats().Retries != 0 {
+		t.Error("the database has refused the updates in the order in which replay first sent them")
+	}
+}
+
 // changedKeys returns the keys that a batch inserts, updates or deletes.
 func changedKeys(t *testing.T, batch []Transaction) (keys []string) {
 	reader := entry.NewReader(entry.NewRelationCache())

@@ -318,7 +318,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "the fence survives a crash",
 		breaks: "a server takes writes after a crash if it did before",
 		edits: []edit{
-			{"replication/catalog/install.go", "\t\tsteps = append(steps, string(b))\n", "\t\tif ON {\n\t\t\tb = []byte(strings.Replace(string(b), \"CREATE UNLOGGED TABLE quorate.open\", \"CREATE TABLE quorate.open\", 1))\n\t\t}\n\t\tsteps = append(steps, string(b))\n"},
+			{"replication/catalog/install.go", "\t\tsteps = append(steps, string(b))\n", "\t\tif ON {\n\t\t\tb = []byte(strings.Replace(string(b), \"CREATE UNLOGGED TABLE quorate.open (\", \"CREATE TABLE quorate.open (PRIMARY KEY (shard),\", 1))\n\t\t}\n\t\tsteps = append(steps, string(b))\n"},
 		},
 		objects: []edit{{"fence", "AND o.postmaster_start OPERATOR(pg_catalog.=) pg_catalog.pg_postmaster_start_time()", ""}},
 		tests:   []string{"replication/catalog TestFenceAfterRestart/fence_after_crash"},

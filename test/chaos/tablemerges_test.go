@@ -51,9 +51,9 @@ var mutantsOfMerges = []mutant{
 	},
 	{
 		name:   "merging overlooks generated columns",
-		breaks: "a unique index on a generated column refuses rows that the leader has had",
+		breaks: "a unique index beside a generated column refuses rows that the leader has had",
 		edits:  []edit{{"replication/replay/plan.go", "(p.free || !t.hasGenerated())", "(ON || p.free || !t.hasGenerated())"}},
-		tests:  []string{mergesAtRandom},
+		tests:  []string{"replication/replay TestUniqueValuesChangeHandsBesideGeneratedColumn"},
 	},
 	{
 		name:   "changes are merged beside a subscriber",
