@@ -335,6 +335,10 @@ type Replay struct {
 	// MaxLag is how far a majority of the databases may be behind before the leader
 	// delays commits, by up to a second each.
 	MaxLag time.Duration `yaml:"max_lag"`
+	// IndexMemoryMax is the most memory that an index build gets after it has failed with the
+	// server's maintenance_work_mem, as large IVFFlat indexes do. It applies to replay and to
+	// seeding. Such builds run one at a time.
+	IndexMemoryMax ByteSize `yaml:"index_memory_max"`
 	// Heal is whether a region whose database refuses an entry loads an image of a
 	// region that has applied it, and continues after the entry. Regions do so one at a
 	// time. If false, replay stays stopped until an operator resolves it with paxosctl
@@ -466,7 +470,7 @@ func Default() Config {
 		},
 		Log:            Log{SegmentBytes: 64 << 20, KeepBytes: 256 << 20, MaxBytes: 4 << 30},
 		Capture:        Capture{FragmentBytesMax: 1 << 20, Streaming: true, Brake: BrakeAuto},
-		Replay:         Replay{BatchBytesMax: 4 << 20, LockTimeout: time.Second, MaxReaderDelay: 30 * time.Second, MaxLag: 10 * time.Second, Heal: true},
+		Replay:         Replay{BatchBytesMax: 4 << 20, LockTimeout: time.Second, MaxReaderDelay: 30 * time.Second, MaxLag: 10 * time.Second, IndexMemoryMax: 2 << 30, Heal: true},
 		Snapshot:       Snapshot{Parallel: 4},
 		Rewind:         Rewind{RowsMax: 200_000, BytesMax: 64 << 20, FilesMax: 32},
 		Verify:         Verify{Every: 24 * time.Hour},

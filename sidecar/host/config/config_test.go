@@ -77,7 +77,7 @@ func TestEverySetting(t *testing.T) {
 			ClockDriftPPMMax: 7, WindowSlotsMax: 99, WindowBytesMax: 5 << 20, Phase1Quorum: 3, Phase2Quorum: 2},
 		Log:            Log{Dirs: []string{"/l", "/m/log"}, SegmentBytes: 3 << 20, KeepBytes: 5 << 20, MaxBytes: 99 << 20, SpareTransactions: true},
 		Capture:        Capture{FragmentBytesMax: 100_000, Brake: BrakeOff},
-		Replay:         Replay{BatchBytesMax: 2 << 20, LockTimeout: 250 * time.Millisecond, MaxReaderDelay: 3 * time.Second, MaxLag: 4 * time.Second, Heal: false},
+		Replay:         Replay{BatchBytesMax: 2 << 20, LockTimeout: 250 * time.Millisecond, MaxReaderDelay: 3 * time.Second, MaxLag: 4 * time.Second, IndexMemoryMax: 3 << 30, Heal: false},
 		Snapshot:       Snapshot{Parallel: 9, SpareTransactions: true},
 		Rewind:         Rewind{RowsMax: 7, BytesMax: 3 << 20, FilesMax: 3},
 		Verify:         Verify{Every: time.Hour},

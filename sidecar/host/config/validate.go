@@ -85,6 +85,7 @@ func (d *decoder) validate(c Config) {
 	between(d, "replay.lock_timeout", c.Replay.LockTimeout, time.Millisecond, time.Minute)
 	between(d, "replay.max_reader_delay", c.Replay.MaxReaderDelay, time.Millisecond, 24*time.Hour)
 	between(d, "replay.max_lag", c.Replay.MaxLag, 100*time.Millisecond, 24*time.Hour)
+	between(d, "replay.index_memory_max", c.Replay.IndexMemoryMax, 1<<20, 1<<40)
 	between(d, "snapshot.parallel", c.Snapshot.Parallel, 1, 64)
 	between(d, "rewind.rows_max", c.Rewind.RowsMax, 0, 10_000_000)
 	between(d, "rewind.bytes_max", c.Rewind.BytesMax, 1<<20, 4<<30)
