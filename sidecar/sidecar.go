@@ -137,7 +137,8 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger, adoptionFaile
 		return fmt.Errorf("the log in %s is lost, and with it this replica's promises, so that it must not vote again. Bring the log back, or move data_dir %s away and empty the database: the region then joins as a new replica", cfg.Log.Where(), cfg.DataDir)
 	}
 	if cfg.Own().HasDatabase() {
-		if p.db, err = pgserver.New(pgserver.Config{Postgres: cfg.Postgres, SeedDir: filepath.Join(cfg.DataDir, "seeding"), Shard: mainShard, Logger: log}); err != nil {
+		if p.db, err = pgserver.New(pgserver.Config{Postgres: cfg.Postgres, SeedDir: filepath.Join(cfg.DataDir, "seeding"), Shard: mainShard, Logger: log,
+			IndexMemoryMax: cfg.Replay.IndexMemoryMax}); err != nil {
 			return err
 		}
 		defer p.db.Close()

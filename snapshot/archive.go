@@ -9,10 +9,13 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 
+	"github.com/jackc/pgx/v5"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"quorate/replication/indexmemory"
 	"quorate/snapshot/snapshotpb"
 )
 
@@ -22,22 +25,41 @@ type archive struct {
 	schemas string // the schemas themselves, in which extensions are created
 	before  string // what else must exist before the rows
 	after   string
+
+	settings map[string]string // of pg_restore's session
 }
 
 func (a *archive) remove() { os.RemoveAll(a.cfg.Dir) }
 
 func (a *archive) file() string { return filepath.Join(a.cfg.Dir, "schema.dump") }
 
-func (l *loader) fetchSchema(ctx context.Context) (*archive, error) {
+func (l *loader) fetchSchema(ctx context.Context, conn *pgx.Conn) (*archive, error) {
+	settings, err := l.schemaSettings(ctx, conn)
+	if err != nil {
+		return nil, err
+	}
 	if err := os.Mkdir(l.cfg.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("a place for the schema: %w", err)
 	}
-	a := &archive{cfg: l.cfg, schemas: filepath.Join(l.cfg.Dir, "schemas"), before: filepath.Join(l.cfg.Dir, "before"), after: filepath.Join(l.cfg.Dir, "after")}
+	a := &archive{cfg: l.cfg, settings: settings, schemas: filepath.Join(l.cfg.Dir, "schemas"), before: filepath.Join(l.cfg.Dir, "before"), after: filepath.Join(l.cfg.Dir, "after")}
 	if err := l.fetchArchive(ctx, a); err != nil {
 		a.remove()
 		return nil, fmt.Errorf("the schema: %w", err)
 	}
 	return a, nil
+}
+
+// schemaSettings returns the settings with which the schema is restored. An index method may check its memory even
+// on an empty table, and pg_restore cannot repeat one statement. So it is allowed the bound from the start, which
+// costs nothing without rows. Parallel workers would reserve that much shared memory.
+func (l *loader) schemaSettings(ctx context.Context, conn *pgx.Conn) (map[string]string, error) {
+	var own indexmemory.MiB
+	if err := conn.QueryRow(ctx, "SELECT pg_size_bytes(current_setting($1)) >> 20", indexmemory.Setting).Scan(&own); err != nil {
+		return nil, fmt.Errorf("read %s: %w", indexmemory.Setting, err)
+	}
+	settings := loadSettings()
+	settings[indexmemory.Setting], settings["max_parallel_maintenance_workers"] = max(own, l.cfg.IndexMemory.MiB()).String(), "0"
+	return settings, nil
 }
 
 // copySchema writes the source's archive of the schema.
@@ -195,7 +217,7 @@ func (a *archive) restore(ctx context.Context, list string) error {
 	args := []string{"--use-list=" + list, "--no-tablespaces", "--exit-on-error", "--verbose"} // only then does it name the entry that fails
 	// Without a database it would write a script. The service file contains the rest.
 	args = append(args, "--dbname=service="+serviceName, a.file())
-	restore, err := newProgram(ctx, a.cfg.BinDir, "pg_restore", a.cfg.ConnString, a.cfg.loadSettings(), args...)
+	restore, err := newProgram(ctx, a.cfg.BinDir, "pg_restore", a.cfg.ConnString, a.settings, args...)
 	if err != nil {
 		return err
 	}
@@ -205,6 +227,8 @@ func (a *archive) restore(ctx context.Context, list string) error {
 	switch {
 	case err == nil:
 		return nil
+	case report.object != "" && strings.Contains(report.reason, indexmemory.Setting):
+		return &ObjectError{Object: report.object, Reason: (&indexmemory.BoundError{Bound: a.cfg.IndexMemory, Said: report.reason}).Error()}
 	case report.object != "":
 		return &ObjectError{Object: report.object, Reason: report.reason}
 	}

@@ -248,7 +248,7 @@ func TestDefaultSearchPath(t *testing.T) {
 	s := postgrestest.Start(t, nil)
 	name := newDatabase(t, s, "path")
 	postgrestest.Exec(t, postgrestest.Connect(t, s, "postgres"), "ALTER DATABASE "+name+" SET search_path = shop, public")
-	l := &loader{cfg: &LoadConfig{ConnString: s.DSN(name), IndexMemoryMiB: 64}}
+	l := &loader{cfg: &LoadConfig{ConnString: s.DSN(name)}}
 	conn, err := l.connect(t.Context())
 	if err != nil {
 		t.Fatal(err)

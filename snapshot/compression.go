@@ -8,6 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/replication/indexmemory"
 )
 
 // Whether a long value fits into an index depends on how it is compressed, which each session
@@ -16,7 +18,7 @@ import (
 // isTooLarge reports whether err may say that an entry does not fit into an index.
 func isTooLarge(err error) bool {
 	pg, ok := errors.AsType[*pgconn.PgError](err)
-	return ok && pg.Code == "54000" // program_limit_exceeded
+	return ok && pg.Code == "54000" && !indexmemory.Lacks(err) // program_limit_exceeded
 }
 
 // compressWith sets the method of compression until the transaction ends.
@@ -75,11 +77,11 @@ func recompress(ctx context.Context, tx pgx.Tx, oid uint32) error {
 }
 
 // fitIndexes builds indexes again after an entry of one did not fit. They are all of one table.
-func fitIndexes(ctx context.Context, conn *pgx.Conn, judge *judgement, indexes []index) error {
+func (l *loader) fitIndexes(ctx context.Context, conn *pgx.Conn, judge *judgement, indexes []index) error {
 	if err := judge.suspend(ctx); err != nil {
 		return err
 	}
-	if err := pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
+	rewrite := func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, confineFunctions); err != nil { // the plans of its queries call them
 			return err
 		}
@@ -87,15 +89,16 @@ func fitIndexes(ctx context.Context, conn *pgx.Conn, judge *judgement, indexes [
 			return err
 		}
 		return releaseFunctions(ctx, tx.Conn())
-	}); err != nil {
+	}
+	if err := l.cfg.IndexMemory.Run(ctx, conn, func() error { return pgx.BeginFunc(ctx, conn, rewrite) }); err != nil {
 		return fmt.Errorf("compress the table of index %s again, so that its values fit into its indexes: %w", indexes[0].Name, err)
 	}
 	if err := judge.resume(ctx); err != nil {
 		return err
 	}
 	for _, x := range indexes {
-		if err := rebuildIndex(ctx, conn, x); err != nil {
-			return err
+		if err := l.cfg.IndexMemory.Run(ctx, conn, func() error { return rebuildIndex(ctx, conn, x) }); err != nil {
+			return naming(x, err)
 		}
 	}
 	return nil

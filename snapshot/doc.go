@@ -31,6 +31,7 @@
 // A part is a table or materialized view, or a range of pages of a large one, in COPY's
 // binary format, or in text where the binary form is missing, unreadable or an oid. The schema is
 // pg_dump's custom archive, restored as a whole before the rows; indexes are filled after.
+// The tables of extensions are loaded before the others, because the input of a type may read them.
 // Tables that inherit come in archives of their own if that would change the order of
 // their columns, and so do tables that were added to an extension. Types get the oids that they have at the source, except the row types of relations.
 // What a dump does not restore, such as a child without its parent's NOT NULL, is set afterwards: see undumped.go.

@@ -68,3 +68,24 @@ func TestDrawnExtensions(t *testing.T) {
 		})
 	}
 }
+
+// The input of a geography looks its SRID up in spatial_ref_sys. The other tables are newer, so the image lists them first.
+func TestValuesWhoseInputReadsATableOfAnExtension(t *testing.T) {
+	src, dst := servers(t)
+	db := newDatabase(t, src, "s")
+	client := postgrestest.Connect(t, src, db)
+	postgrestest.SkipWithoutExtension(t, client, "postgis")
+	postgrestest.Exec(t, client, "CREATE EXTENSION postgis", "CREATE EXTENSION postgis_topology",
+		"INSERT INTO spatial_ref_sys SELECT 990000, 'own', 1, srtext, proj4text FROM spatial_ref_sys WHERE srid = 4269",
+		"CREATE TABLE places (nad83 geography(Point, 4269), own geography)", "INSERT INTO places VALUES ('SRID=4269;POINT(-100 40)', 'SRID=990000;POINT(1 2)')",
+		"CREATE TABLE member AS TABLE places", "ALTER EXTENSION postgis_topology ADD TABLE member")
+	dest := newWritable(t, dst, "d")
+	cfg := loadConfig(t, serve(t, &exporter{connString: src.DSN(db)}, 0), dst.DSN(dest))
+	cfg.Streams = 1
+	if _, err := Load(t.Context(), cfg); err != nil {
+		t.Fatal(err)
+	}
+	want, got := hashes(t, client), hashes(t, postgrestest.Connect(t, dst, dest))
+	got["public.geography_columns"] = want["public.geography_columns"] // this view shows the name of the database
+	compare(t, want, got)
+}

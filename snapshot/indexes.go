@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
 
+	"quorate/replication/indexmemory"
 	"quorate/replication/pgsession"
 )
 
@@ -41,14 +42,7 @@ func (l *loader) buildIndexes(ctx context.Context, conn *pgx.Conn, judge *judgem
 	}
 	var built []index
 	for _, some := range [][]index{indexes[:plain], indexes[plain:]} {
-		tooLarge := make([]bool, len(some))
-		err := l.inParallel(ctx, len(some), func(ctx context.Context, conn *pgx.Conn, n int) error {
-			err := l.indexOnce(ctx, conn, some[n])
-			if tooLarge[n] = isTooLarge(err); tooLarge[n] {
-				return nil
-			}
-			return err
-		})
+		tooLarge, err := l.buildSome(ctx, conn, some)
 		if err != nil {
 			return err
 		}
@@ -63,12 +57,43 @@ func (l *loader) buildIndexes(ctx context.Context, conn *pgx.Conn, judge *judgem
 			if err := l.journal.note(ctx, conn, stepRefit, nil); err != nil {
 				return err
 			}
-			if err := fitIndexes(ctx, conn, judge, ofTable); err != nil {
+			if err := l.fitIndexes(ctx, conn, judge, ofTable); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+// buildSome builds indexes side by side, and then one after the other those that need more memory. It reports
+// which ones have an entry that does not fit.
+func (l *loader) buildSome(ctx context.Context, conn *pgx.Conn, some []index) (tooLarge []bool, _ error) {
+	failures := make([]error, len(some))
+	err := l.inParallel(ctx, len(some), func(ctx context.Context, conn *pgx.Conn, n int) error {
+		if failures[n] = l.indexOnce(ctx, conn, some[n]); isTooLarge(failures[n]) || indexmemory.Lacks(failures[n]) {
+			return nil
+		}
+		return failures[n]
+	})
+	if err != nil {
+		return nil, err
+	}
+	tooLarge = make([]bool, len(some))
+	for n, x := range some {
+		err := l.cfg.IndexMemory.Repeat(ctx, conn, failures[n], func() error { return l.indexOnce(ctx, conn, x) })
+		if tooLarge[n] = isTooLarge(err); err != nil && !tooLarge[n] {
+			return nil, naming(x, err)
+		}
+	}
+	return tooLarge, nil
+}
+
+// naming adds the name of the index to an error at the bound of memory. The others have it.
+func naming(x index, err error) error {
+	if _, ok := errors.AsType[*indexmemory.BoundError](err); ok {
+		return fmt.Errorf("build index %s: %w", x.Name, err)
+	}
+	return err
 }
 
 func buildIndex(ctx context.Context, conn *pgx.Conn, x index) error {

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc"
 
 	"quorate/replication/globals"
+	"quorate/replication/indexmemory"
 	"quorate/replication/pgsession"
 	"quorate/snapshot/snapshotpb"
 )
@@ -33,8 +34,8 @@ type LoadConfig struct {
 	Dir        string                   // created for the schema archive, and removed when Load returns; must not exist
 	Streams    int                      // parts fetched and loaded at the same time, default 3
 	Jobs       int                      // indexes built at the same time, default 2
-	// IndexMemoryMiB is maintenance_work_mem of each job, default 128.
-	IndexMemoryMiB int
+	// IndexMemory bounds the memory of an index build that has failed with the server's own.
+	IndexMemory indexmemory.Bound
 	// Create, if set, creates the database when its properties have arrived from the
 	// source. An error ends the load before anything is fetched.
 	Create func(context.Context, Manifest) error
@@ -135,9 +136,6 @@ func (c *LoadConfig) setDefaults() error {
 	}
 	if c.Jobs == 0 {
 		c.Jobs = 2
-	}
-	if c.IndexMemoryMiB == 0 {
-		c.IndexMemoryMiB = 128
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -353,7 +351,7 @@ func (l *loader) schema(ctx context.Context, conn *pgx.Conn, judge *judgement) e
 	if err := l.journal.create(ctx, conn); err != nil {
 		return err
 	}
-	archive, err := l.fetchSchema(ctx)
+	archive, err := l.fetchSchema(ctx, conn)
 	if err != nil {
 		return err
 	}
@@ -427,7 +425,7 @@ func (l *loader) content(ctx context.Context, conn *pgx.Conn, judge *judgement) 
 			return err
 		}
 	}
-	if err := l.data(ctx); err != nil {
+	if err := l.data(ctx, conn); err != nil {
 		return err
 	}
 	if err := l.setSequences(ctx, conn); err != nil {
@@ -507,10 +505,9 @@ func (l *loader) result() Manifest {
 
 // loadSettings are for fast writing: the source has validated the data, and an
 // incomplete database is dropped.
-func (c *LoadConfig) loadSettings() map[string]string {
+func loadSettings() map[string]string {
 	return map[string]string{
-		"synchronous_commit": "off", "session_replication_role": "replica", "row_security": "off",
-		"maintenance_work_mem": fmt.Sprintf("%dMB", c.IndexMemoryMiB), "check_function_bodies": "off",
+		"synchronous_commit": "off", "session_replication_role": "replica", "row_security": "off", "check_function_bodies": "off",
 	}
 }
 
@@ -520,7 +517,7 @@ func (l *loader) connect(ctx context.Context) (*pgx.Conn, error) {
 		return nil, fmt.Errorf("connection string: %w", err)
 	}
 	cfg.DefaultQueryExecMode = pgx.QueryExecModeExec
-	conn, err := pgsession.ConnectSearching(ctx, cfg, pgsession.Options{Name: SessionName, Settings: l.cfg.loadSettings()})
+	conn, err := pgsession.ConnectSearching(ctx, cfg, pgsession.Options{Name: SessionName, Settings: loadSettings()})
 	if err != nil {
 		return nil, fmt.Errorf("connect to the local database: %w", err)
 	}
@@ -528,7 +525,7 @@ func (l *loader) connect(ctx context.Context) (*pgx.Conn, error) {
 }
 
 // data fetches and loads all parts.
-func (l *loader) data(ctx context.Context) error {
+func (l *loader) data(ctx context.Context, conn *pgx.Conn) error {
 	order := make([]int, len(l.m.Parts))
 	for i, p := range l.m.Parts {
 		if int(p.Table) >= len(l.m.Tables) {
@@ -542,6 +539,20 @@ func (l *loader) data(ctx context.Context) error {
 			return l.m.Parts[order[a]].BytesEstimate > l.m.Parts[order[b]].BytesEstimate
 		})
 	}
+	stages, err := l.extensionsFirst(ctx, conn, order)
+	if err != nil {
+		return err
+	}
+	for _, stage := range stages {
+		if err := l.parts(ctx, stage); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// parts loads some parts side by side, beginning with the first.
+func (l *loader) parts(ctx context.Context, order []int) error {
 	var next atomic.Int64
 	g, ctx := errgroup.WithContext(ctx)
 	for range min(l.cfg.Streams, len(order)) {
@@ -685,7 +696,10 @@ func (l *loader) refreshViews(ctx context.Context, conn *pgx.Conn) error {
 		var waiting []*snapshotpb.Name
 		var last error
 		for _, v := range left {
-			_, err := conn.Exec(ctx, "REFRESH MATERIALIZED VIEW "+quoted(v))
+			err := l.cfg.IndexMemory.Run(ctx, conn, func() error {
+				_, err := conn.Exec(ctx, "REFRESH MATERIALIZED VIEW "+quoted(v))
+				return err
+			})
 			var pg *pgconn.PgError
 			if errors.As(err, &pg) && pg.Code == "55000" { // it reads one that is not filled yet
 				waiting, last = append(waiting, v), fmt.Errorf("fill materialized view %s: %w", quoted(v), err)

@@ -24,7 +24,6 @@ func TrySchema(ctx context.Context, source string, cfg LoadConfig) error {
 		return err
 	}
 	img.manifest.Globals = nil
-	cfg.IndexMemoryMiB = 16 // the tables are empty
 	l := &loader{cfg: &cfg, m: img.manifest, tally: &tally{}, writeSchema: func(ctx context.Context, w io.Writer) error { return s.writeSchema(ctx, img, w) }}
 	if err := cfg.Create(ctx, Manifest{Database: databaseOf(l.m)}); err != nil {
 		return err

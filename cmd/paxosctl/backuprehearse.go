@@ -18,6 +18,7 @@ func addRehearsalFlags(cmd *cobra.Command) *rehearsalFlags {
 	r := &rehearsalFlags{restore.Config{Database: "quorate_rehearsal"}}
 	cmd.Flags().StringVar(&r.cfg.Server, "into", "", "also restore, on the server of this superuser's connection string (`DSN`); needs --identity")
 	cmd.Flags().StringVar(&r.cfg.BinDir, "bin-dir", "", "`directory` of pg_restore (default: that of the server's version)")
+	r.cfg.AddIndexMemoryFlag(cmd.Flags())
 	return r
 }
 

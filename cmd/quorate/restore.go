@@ -28,6 +28,7 @@ func addArchiveFlags(cmd *cobra.Command) *archiveFlags {
 	f.StringVar(&a.cfg.Databases.Named, "database", "", "the `name` of a further database of the cluster, as it was at the target (default: the first database)")
 	f.IntVarP(&a.cfg.Jobs, "jobs", "j", 0, "`number` of parts loaded, and indexes built, at the same time (default 3 and 2)")
 	f.StringVar(&a.cfg.BinDir, "bin-dir", "", "`directory` of pg_restore (default: that of the server's version)")
+	a.cfg.AddIndexMemoryFlag(f)
 	return a
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/entry"
+	"quorate/replication/indexmemory"
 )
 
 // Transaction is the effect of one slot.
@@ -109,6 +110,10 @@ func (s *Session) apply(ctx context.Context, batch []Transaction, force bool) (e
 			if err := s.pause(ctx, attempt); err != nil {
 				return fmt.Errorf("replay slots %d to %d: %w", batch[0].Slot, at, err)
 			}
+		case indexmemory.Lacks(err):
+			if err := s.raiseIndexMemory(err, batch[0].Slot); err != nil {
+				return fmt.Errorf("replay slots %d to %d: %w", batch[0].Slot, at, err)
+			}
 		case !s.fallBack(ctx, err, batch[0].Slot):
 			return fmt.Errorf("replay slots %d to %d: %w", batch[0].Slot, at, err)
 		}
@@ -188,6 +193,12 @@ func (s *Session) pause(ctx context.Context, attempt int) error {
 // attempt applies the batch once, and closes the connection after an error. It reports
 // whether the batch wrote anything.
 func (s *Session) attempt(ctx context.Context, batch []Transaction, force bool) (bool, error) {
+	endTurn, err := s.awaitIndexMemory(ctx)
+	if err != nil {
+		s.drop()
+		return false, err
+	}
+	defer endTurn()
 	if err := s.begin(ctx, batch); err != nil {
 		return false, err
 	}
@@ -223,6 +234,9 @@ func (s *Session) try(ctx context.Context, batch []Transaction, force bool) (boo
 		return false, err
 	}
 	if err := a.enter(); err != nil {
+		return false, err
+	}
+	if err := a.useIndexMemory(); err != nil {
 		return false, err
 	}
 	s.announced = nil

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"log/slog"
 	"time"
+
+	"quorate/replication/indexmemory"
 )
 
 // A fallback is another way to apply a batch that this database has refused, although the
@@ -90,6 +92,8 @@ type fallbackState struct {
 	suspects map[string]bool // tables in which it met conflicts
 	idle     []string        // unique indexes that it does without
 
+	indexMemory indexmemory.MiB // see indexmemory.go
+
 	hiddenIndexes bool // the database may have indexes that are built ahead
 	withoutBuilds bool // the batch does without them
 
@@ -110,7 +114,7 @@ func refusalOf(err error) refusal {
 // beginBatch turns off the fallbacks that last for one batch.
 func (f *fallbackState) beginBatch() {
 	f.rowByRow, f.suspects, f.idle, f.compressed = false, nil, nil, nil
-	f.withoutBuilds = false
+	f.withoutBuilds, f.indexMemory = false, 0
 	f.endOverrides()
 }
 
@@ -125,9 +129,11 @@ func (f *fallbackState) enableNext(r refusal) *fallback {
 	return nil
 }
 
-// Applying each row by itself shows which row of which slot is at fault.
+// Applying each row by itself shows which row of which slot is at fault. It also restores the order among
+// tables, which matters where a value's input reads one. PostGIS looks up the SRID of a geography in
+// spatial_ref_sys, and reports a missing one as an internal error.
 func (f *fallbackState) canGoRowByRow(r refusal) bool {
-	return r.conflict != nil && !f.suspects[r.conflict.Table] || !f.rowByRow && isConflict(r.err)
+	return r.conflict != nil && !f.suspects[r.conflict.Table] || !f.rowByRow && (isConflict(r.err) || isCode(r.err, "XX000"))
 }
 
 func (f *fallbackState) enableRowByRow(r refusal) {

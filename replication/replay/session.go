@@ -20,6 +20,7 @@ import (
 
 	"quorate/replication/ahead"
 	"quorate/replication/entry"
+	"quorate/replication/indexmemory"
 	"quorate/replication/pgsession"
 	"quorate/replication/prefetch"
 	"quorate/replication/sequence"
@@ -39,6 +40,9 @@ type Config struct {
 	LockTimeout     time.Duration // for one statement, default 1 s; if it is longer, readers queue up behind the waiting change
 	MaxReaderDelay  time.Duration // default 30 s: how long other sessions may block a batch before they are terminated
 	ConnectTimeout  time.Duration // default 20 s: how long to wait for the origin
+
+	// IndexMemory bounds the memory of a batch that is repeated because an index build has lacked it.
+	IndexMemory indexmemory.Bound
 
 	// SameServer refuses a connection that does not reach the server which the caller knows. With it, the Session
 	// replaces the connections that the server ends. Nil: Apply fails then.

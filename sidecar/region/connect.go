@@ -224,7 +224,7 @@ func (c *connection) replayConfig(d *database.Database, origin string, applyGlob
 	return c.region.countingDDL(shardlog.ReplayConfig(replay.Config{
 		ConnString: d.Server.SuperuserDSN(), Origin: origin, ApplicationName: d.Server.SessionName(purpose.Replay), Shard: c.main.Name(),
 		LockTimeout: c.cfg.Replay.LockTimeout, MaxReaderDelay: c.cfg.Replay.MaxReaderDelay, Publication: catalog.DefaultPublication,
-		MayUnpublish: c.mayUnpublish.Load, Logger: d.Log, SameServer: d.SameServer(),
+		MayUnpublish: c.mayUnpublish.Load, Logger: d.Log, SameServer: d.SameServer(), IndexMemory: d.Server.IndexMemory(),
 	}, shardlog.ReplayHandlers{Compare: c.region.outcomes.Compare, Level: c.applyLevel, Globals: applyGlobals}))
 }
 

@@ -50,7 +50,7 @@ func (db *Server) trySchemaOf(ctx context.Context, name string) (err error) {
 	}
 	defer func() { err = errors.Join(err, db.DiscardTriedSchema(context.WithoutCancel(ctx))) }()
 	return snapshot.TrySchema(ctx, WithDatabase(db.superuserDSN, name), snapshot.LoadConfig{
-		ConnString: WithDatabase(db.superuserDSN, db.scratchName()), Name: name, BinDir: bin, Dir: db.scratchDir(),
+		ConnString: WithDatabase(db.superuserDSN, db.scratchName()), Name: name, BinDir: bin, Dir: db.scratchDir(), IndexMemory: db.IndexMemory(),
 		Create: func(ctx context.Context, m snapshot.Manifest) error { return db.createScratch(ctx, m, name) }, Prepare: catalog.Prepare,
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/catalog"
+	"quorate/replication/indexmemory"
 	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
 	"quorate/sidecar/host/config"
@@ -28,6 +29,8 @@ type Config struct {
 	SeedDir  string // directory for the schema of an image while it is loaded
 	Shard    string // name of the shard
 	Logger   *slog.Logger
+
+	IndexMemoryMax config.ByteSize // see Server.IndexMemory
 }
 
 // Server gives access to this region's PostgreSQL server: to the replicated database,
@@ -271,3 +274,8 @@ var ErrBeginAgain = errors.New("the database must be identified again")
 
 // ErrReplace ends a session whose database must be replaced by an image.
 var ErrReplace = errors.New("the database must be re-seeded")
+
+// IndexMemory returns the bound for the index builds of replay and seeding that fail with the server's own memory.
+func (db *Server) IndexMemory() indexmemory.Bound {
+	return indexmemory.Bound{Bytes: int64(db.cfg.IndexMemoryMax), Name: "replay.index_memory_max in region.yaml, and restart the sidecar"}
+}

@@ -133,6 +133,7 @@ func (s *Set) load(ctx context.Context, change catalog.DatabaseChange) (record c
 	_, err = snapshot.Load(ctx, snapshot.LoadConfig{
 		Client: image, ConnString: server.In(name).SuperuserDSN(), Name: change.Name, ClusterID: fmt.Sprintf("%016x", s.cfg.ClusterID),
 		BinDir: bin, Dir: filepath.Join(filepath.Dir(s.imagePath()), "schema"), Logger: s.cfg.Logger, AsFurther: true, ResetIdentities: true, Prepare: catalog.Prepare,
+		IndexMemory: server.IndexMemory(),
 		Create: func(ctx context.Context, m snapshot.Manifest) error {
 			return server.CreateFurther(ctx, outside, m.Database, name)
 		},

@@ -18,6 +18,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/globals"
+	"quorate/replication/indexmemory"
 	"quorate/replication/pgsession"
 	"quorate/replication/verify"
 	"quorate/sidecar/host/config"
@@ -38,6 +39,8 @@ type Config struct {
 	Name     string // that the database gets later
 	BinDir   string // of pg_restore; empty: that of the server's version
 	Jobs     int    // parts loaded, and indexes built, at the same time; 0: as in package snapshot
+
+	IndexMemory indexmemory.Bound // for the index builds that fail with the server's own memory
 
 	Roles  bool     // give the server the cluster's roles; otherwise missing ones are created without LOGIN
 	Tables []string // only the rows of these are wanted; empty: all
@@ -309,7 +312,7 @@ func (l *Loaded) loadImage(ctx context.Context, s *server) error {
 		Client: cfg.Archive.ImageClient(l.Plan.Image, l.Database.ID), ClusterID: cfg.Archive.ClusterID(), Resume: l.attempt().key(),
 		ConnString: withDatabase(cfg.Server, cfg.Database), Name: cfg.Name, BinDir: cfg.BinDir, Dir: filepath.Join(dir, "schema"),
 		Streams: cfg.Jobs, Jobs: cfg.Jobs, WithoutRoles: !cfg.Roles, DatabaseOnly: !cfg.Roles, Logger: cfg.Logger,
-		Brings: cfg.Brings, Prepare: catalog.Prepare, Found: l.install,
+		Brings: cfg.Brings, Prepare: catalog.Prepare, Found: l.install, IndexMemory: cfg.IndexMemory,
 		Progress: func(p snapshot.Progress) { cfg.Progress(Progress{Phase: p.Phase, Database: l.Database.Name, Image: p}) },
 		Create: func(ctx context.Context, m snapshot.Manifest) error {
 			switch {

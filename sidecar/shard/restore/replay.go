@@ -164,7 +164,7 @@ func (r *replayer) configure() (err error) {
 	}
 	r.cfg = shardlog.ReplayConfig(replay.Config{
 		ConnString: withDatabase(l.cfg.Server, l.cfg.Database), Origin: originOf(l.cfg.Database), ApplicationName: applicationName + " replay",
-		Shard: mainShard, Omitted: make(map[uint32]bool), PrefetchAlways: true, Logger: l.cfg.Logger,
+		Shard: mainShard, Omitted: make(map[uint32]bool), PrefetchAlways: true, IndexMemory: l.cfg.IndexMemory, Logger: l.cfg.Logger,
 	}, handlers)
 	if r.roles.further {
 		r.cfg.States[rolesState] = r.roles.apply

@@ -152,7 +152,7 @@ func (s *Seeder) loadOnce(ctx context.Context, region string, above paxosgroup.S
 	manifest, err := snapshot.Load(ctx, snapshot.LoadConfig{
 		Client: conn, ConnString: s.Server.SeedDSN(), Name: s.Server.DatabaseName(), ClusterID: fmt.Sprintf("%016x", s.ClusterID),
 		BinDir: bin, Dir: s.Server.SeedDir(), Streams: s.Region.Snapshot.Parallel, Logger: s.Logger, ResetIdentities: true,
-		Receiver: s.Region.Region,
+		Receiver: s.Region.Region, IndexMemory: s.Server.IndexMemory(),
 		Replaceable: func(ctx context.Context) bool {
 			return slices.ContainsFunc(s.ImageSources(ctx, above), func(other string) bool { return other != region })
 		},

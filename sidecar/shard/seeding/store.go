@@ -116,7 +116,7 @@ func (l storedLoad) load(ctx context.Context) (Image, error) {
 	cfg := restore.Config{
 		Archive: l.archive, Target: restore.Target{Kind: restore.Tail},
 		Server: l.Server.SeedDSN(), Database: l.Server.SeedName(), Name: l.Server.DatabaseName(), BinDir: bin, Jobs: l.Region.Snapshot.Parallel,
-		Roles: l.Region.ReplicateRoles, Region: l.Region.Region, Create: l.Server.CreateSeed, Brings: l.noteRoles, Logger: l.Logger,
+		Roles: l.Region.ReplicateRoles, Region: l.Region.Region, Create: l.Server.CreateSeed, Brings: l.noteRoles, IndexMemory: l.Server.IndexMemory(), Logger: l.Logger,
 		Progress: func(p restore.Progress) {
 			if p.Phase == restore.PhaseLog {
 				l.Progress.noteLog(p.Slots, p.SlotsTotal)
