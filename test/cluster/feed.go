@@ -16,6 +16,9 @@ import (
 )
 
 func (c *Cluster) connectToFeed(region string) (*nats.Conn, error) {
+	if !c.desc.TLS {
+		return nats.Connect(c.Region(region).NATSURL)
+	}
 	certificates := sandbox.CertificateDir(c.Dir)
 	return nats.Connect(c.Region(region).NATSURL, nats.RootCAs(filepath.Join(certificates, "ca.crt")),
 		nats.ClientCert(filepath.Join(certificates, "feed.crt"), filepath.Join(certificates, "feed.key")))

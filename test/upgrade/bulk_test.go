@@ -14,12 +14,12 @@ const bulkRows = 2500
 
 // bulkLoad writes large transactions while regions are upgraded.
 type bulkLoad struct {
-	cluster      *rolling
+	cluster      *upgrading
 	begun        atomic.Int64 // the number of the newest transaction
 	acknowledged []int64
 }
 
-func newBulkLoad(r *rolling) *bulkLoad {
+func newBulkLoad(r *upgrading) *bulkLoad {
 	r.exec("CREATE TABLE bulk (batch int, n int, body text, PRIMARY KEY (batch, n))")
 	return &bulkLoad{cluster: r}
 }

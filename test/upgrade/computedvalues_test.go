@@ -3,7 +3,6 @@ package upgrade
 import (
 	"context"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -13,12 +12,11 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres"
-	"quorate/replication/catalog"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/test/cluster"
 )
 
-// computations leave the followers of d961a1f4 with a corrupt key, other tokens, another search vector and another default.
+// computations leave the followers of release 0.7 with a corrupt key, other tokens, another search vector and another default.
 var computations = []string{
 	"CREATE TABLE prices (product int PRIMARY KEY); INSERT INTO prices SELECT generate_series(1, 500)",
 	"ALTER TABLE prices DROP CONSTRAINT prices_pkey, ADD since timestamptz DEFAULT CURRENT_TIMESTAMP, ADD PRIMARY KEY (product, since)",
@@ -35,17 +33,12 @@ var computations = []string{
 const computedSQL = `SELECT concat_ws(' ', (SELECT string_agg(token, ' ' ORDER BY id) FROM users), (SELECT words FROM pages),
 	(SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adrelid = 'visits'::regclass))`
 
-// The followers of a cluster of d961a1f4 have computed other values than its leader, and one corrupt index. The steps of
+// The followers of a cluster of release 0.7 have computed other values than its leader, and one corrupt index. The steps of
 // CHANGELOG.md find and mend that with the released programs, so that the next leader and a restore are right.
 func TestComputedValuesAreMendedBeforeTheUpgrade(t *testing.T) {
-	old := programsOf(t.Context(), t, releasedComputing)
-	cluster.Binaries(t)
-	ctx, cancel := context.WithTimeout(t.Context(), clusterWithin)
-	defer cancel()
-	r := found(ctx, t, old, "--backup")
-	released := r.commandsOf(ctx, old)
+	ctx, r := found(t, release07, "--backup")
 	leader, followers := r.Leader(), r.Others(r.Leader())
-	r.levels(leader, catalog.LevelDatabaseSlots)
+	r.awaitLevel(leader, r.from.level)
 	r.exec(computations...)
 	var want string
 	if err := r.Connect(leader).QueryRow(ctx, computedSQL).Scan(&want); err != nil {
@@ -83,32 +76,24 @@ func TestComputedValuesAreMendedBeforeTheUpgrade(t *testing.T) {
 		}
 	}
 
-	out := released(exitDiffers, "verify")
+	out := r.releasedCommand(ctx, exitDiffers, "verify")
 	for _, table := range []string{"public.users", "public.pages", "public.visits"} {
 		if !strings.Contains(out, table) {
 			t.Errorf("paxosctl verify does not name %s", table)
 		}
 	}
-	released(0, "verify", "public.users", "--repair")
-	released(0, "verify", "public.users")
-	released(exitDiffers, "verify", "public.pages", "--repair")
-	r.seedFollowers(released, isRight)
-	released(0, "verify")
+	r.releasedCommand(ctx, 0, "verify", "public.users", "--repair")
+	r.releasedCommand(ctx, 0, "verify", "public.users")
+	r.releasedCommand(ctx, exitDiffers, "verify", "public.pages", "--repair")
+	r.seedFollowers(ctx, isRight)
+	r.releasedCommand(ctx, 0, "verify")
 	if now := r.Leader(); now != leader {
 		t.Fatalf("%s leads instead of %s", now, leader)
 	}
-	r.backsUp("stored image", true)
+	r.prepare("backup", "now")
 
-	for _, region := range append(followers, leader) {
-		if err := os.WriteFile(r.upgraded(region), nil, 0o644); err != nil {
-			t.Fatal(err)
-		}
-		r.restart(ctx, region)
-		r.AwaitEqual()
-	}
-	for _, region := range r.Names {
-		r.levels(region, catalog.LevelMax)
-	}
+	r.upgradeCold(ctx)
+	r.awaitNewestLevel()
 	r.HandOver(followers[0])
 	if _, err := r.Connect(followers[0]).Exec(ctx, "INSERT INTO prices SELECT * FROM prices WHERE product = 7"); !pgserver.IsCode(err, "23505") {
 		t.Errorf("a duplicate in the next leader ends with %v", err)

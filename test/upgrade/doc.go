@@ -1,8 +1,7 @@
-// Package upgrade replaces the released programs of a cluster by those of this tree,
-// region by region, while clients write, and takes regions back before the last one is
-// upgraded. Likewise it replaces PostgreSQL by a newer major version, if
-// micromamba can install one. It begins with the seven released commits; without -upgrade.release only
-// with the first and the newest.
+// Package upgrade replaces the released programs of a cluster by those of this tree. The previous release is
+// replaced region by region, while clients write. Each older one is replaced with all sidecars stopped, and must be
+// refused while it runs. Without -upgrade.release only the oldest and the previous release are tested. The package
+// also replaces PostgreSQL by a newer major version, if micromamba can install one.
 //
 // It builds the released programs from the project's history, once on each machine, and
 // keeps them in the user's cache directory. In a clone without that commit the test cannot

@@ -3,30 +3,17 @@ package upgrade
 import (
 	"context"
 	"errors"
-	"os"
 	"strings"
 	"testing"
 	"time"
-
-	"quorate/replication/catalog"
-	"quorate/sidecar/status/admin"
-	"quorate/test/cluster"
-	"quorate/test/skip"
 )
 
-// d961a1f4 logs a transaction id near 2^64 for a write in a database that was idle for 2^31 transactions. No server can
+// Release 0.7 logs a transaction id near 2^64 for a write in a database that was idle for 2^31 transactions. No server can
 // reach that id, so no region can take over. After the upgrade each can.
 func TestUpgradeAfterAnImpossibleTransactionID(t *testing.T) {
-	old := programsOf(t.Context(), t, releasedComputing)
-	if !*allReleases {
-		skip.Because(t, skip.NotAsked, "give -upgrade.release, as make test-release does")
-	}
-	cluster.Binaries(t)
-	ctx, cancel := context.WithTimeout(t.Context(), clusterWithin)
-	defer cancel()
-	r := found(ctx, t, old)
+	ctx, r := found(t, release07)
 	leader := r.Leader()
-	r.levels(leader, catalog.LevelDatabaseSlots)
+	r.awaitLevel(leader, r.from.level)
 	idle := r.InFurther("archive")
 	idle.Exec(leader, "CREATE TABLE notes (id int PRIMARY KEY)")
 	idle.AwaitEqual()
@@ -40,13 +27,7 @@ func TestUpgradeAfterAnImpossibleTransactionID(t *testing.T) {
 		return nil
 	})
 
-	for _, region := range append(r.Others(leader), leader) {
-		if err := os.WriteFile(r.upgraded(region), nil, 0o644); err != nil {
-			t.Fatal(err)
-		}
-		r.restart(ctx, region)
-		r.awaitState(region, admin.StateFollowing, admin.StateLeading)
-	}
+	r.upgradeCold(ctx)
 	idle.Exec(r.Leader(), "INSERT INTO notes VALUES (2)")
 	next := r.Others(r.Leader())[0]
 	r.HandOver(next)

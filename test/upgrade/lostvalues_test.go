@@ -14,50 +14,38 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/replication/catalog"
 	"quorate/test/cluster"
 )
 
-// The followers of a cluster of 80454dea lack values that its leader has acknowledged. The steps of CHANGELOG.md
+// The followers of a cluster of release 0.6 lack values that its leader has acknowledged. The steps of CHANGELOG.md
 // find and mend that with the released programs, so that the next leader has the values. A restore does not pass such
 // a row unless it is told to, and the upgraded cluster compares itself without waiting for the next day.
 func TestLostValuesAreMendedBeforeTheUpgrade(t *testing.T) {
-	old := programsOf(t.Context(), t, releasedWithPieces)
-	cluster.Binaries(t)
-	ctx, cancel := context.WithTimeout(t.Context(), clusterWithin)
-	defer cancel()
-	r := found(ctx, t, old, "--backup")
-	released := r.commandsOf(ctx, old)
-	leader, followers := r.Leader(), r.Others(r.Leader())
-	r.levels(leader, catalog.LevelPieces)
+	ctx, r := found(t, release06, "--backup")
+	leader := r.Leader()
+	r.awaitLevel(leader, r.from.level)
 	r.exec("CREATE TABLE orders (id int PRIMARY KEY)", "CREATE TABLE notes (id int)", "CREATE TABLE staged (id int PRIMARY KEY, note text)")
-	firstImage := regexp.MustCompile(`stored image (\S+)`).FindStringSubmatch(r.Backup(true))
+	firstImage := regexp.MustCompile(`stored image (\S+)`).FindStringSubmatch(r.prepare("backup", "now"))
 	if firstImage == nil {
 		t.Fatal("paxosctl backup now names no image")
 	}
 	hasValues := r.loseValues(ctx)
 
-	if out := released(exitDiffers, "verify"); !strings.Contains(out, "public.orders") || !strings.Contains(out, "public.notes") {
+	if out := r.releasedCommand(ctx, exitDiffers, "verify"); !strings.Contains(out, "public.orders") || !strings.Contains(out, "public.notes") {
 		t.Fatal("paxosctl verify does not name both tables")
 	}
-	released(0, "verify", "public.orders", "--repair")
-	r.seedFollowers(released, hasValues)
-	released(0, "verify")
-	r.backsUp("stored image", true)
+	r.releasedCommand(ctx, 0, "verify", "public.orders", "--repair")
+	r.seedFollowers(ctx, hasValues)
+	r.releasedCommand(ctx, 0, "verify")
+	r.prepare("backup", "now")
 	if now := r.Leader(); now != leader {
 		t.Fatalf("%s leads instead of %s", now, leader)
 	}
 
 	r.whileAway = r.hasComparedToday(ctx)
 	upgraded := time.Now()
-	for _, region := range append(followers, leader) {
-		if err := os.WriteFile(r.upgraded(region), nil, 0o644); err != nil {
-			t.Fatal(err)
-		}
-		upgraded = time.Now()
-		r.restart(ctx, region)
-		r.AwaitEqual()
-	}
+	r.upgradeCold(ctx)
+	r.AwaitEqual()
 	for _, region := range r.Names {
 		if err := hasValues(ctx, r.DSN(region)); err != nil {
 			t.Errorf("%s after the upgrade: %v", region, err)
@@ -89,7 +77,7 @@ func TestLostValuesAreMendedBeforeTheUpgrade(t *testing.T) {
 
 // loseValues adds a column to two tables while a batch fails behind a savepoint, and then fills it in the batch's
 // transaction. It returns a function that fails for a database without these values.
-func (r *rolling) loseValues(ctx context.Context) (hasValues func(ctx context.Context, dsn string) error) {
+func (r *upgrading) loseValues(ctx context.Context) (hasValues func(ctx context.Context, dsn string) error) {
 	r.t.Helper()
 	job := r.Connect(r.Leader())
 	// The fault needs a decoder that reads the batch only after its rollback, as it nearly always does.
@@ -130,7 +118,7 @@ func (r *rolling) loseValues(ctx context.Context) (hasValues func(ctx context.Co
 
 // hasComparedToday returns a function that gives a region the file of a release that has just ended a pass. A new
 // cluster would write it only after minutes.
-func (r *rolling) hasComparedToday(ctx context.Context) func(region string) {
+func (r *upgrading) hasComparedToday(ctx context.Context) func(region string) {
 	r.t.Helper()
 	var id string
 	if err := r.Connect(r.Leader()).QueryRow(ctx, "SELECT cluster_id FROM quorate.identity").Scan(&id); err != nil {

@@ -14,36 +14,51 @@ import (
 	"quorate/test/skip"
 )
 
-// The released commits, the oldest first. A cluster of each must be upgradeable without a pause, and
-// no test begins with another commit.
-const (
-	releasedFirst      = "0e3dff11506164f9dc54371e41b01d7f394321f7" // log level 1
-	releasedWithShards = "33c92d7e6dfa7246997622457fb9715c6ddaaffb" // log level 5; it has gateways, but no early commits
-	releasedWithRecord = "a1cdcca4611ea27d2675670cd26b317f459f43b9" // log level 7; it has large objects and backups too
-	releasedWithTags   = "1e8eb32c0c97145da2d3e4eb457ab256a7cd7903" // log level 10
-	releasedWithStalls = "d8c398283adc6fd1ab18a45dd4c7d15eb38aa947" // log level 11; its leader steps down at a stall
-	releasedWithPieces = "80454dea1e05024ab2877f5461a518e650cc9003" // log level 12; it can lose values of a large transaction
-	releasedComputing  = "d961a1f48864fc5f7d1c59c0995c4585dba7ad69" // log level 13; its followers compute values that may differ from the leader's
-	releasedWithValues = "d856a3c87b45e71254b657b94634b3ea824882bb" // log level 14; its gateways admit by the password alone
-	releasedNewest     = releasedWithValues
+// release is a released commit. No test begins with another one.
+type release struct {
+	name, commit string
+	level        int // the log level of its clusters
+}
+
+var (
+	release01 = release{"0.1", "0e3dff11506164f9dc54371e41b01d7f394321f7", 1}
+	release02 = release{"0.2", "33c92d7e6dfa7246997622457fb9715c6ddaaffb", 5}
+	release03 = release{"0.3", "a1cdcca4611ea27d2675670cd26b317f459f43b9", 7}
+	release04 = release{"0.4", "1e8eb32c0c97145da2d3e4eb457ab256a7cd7903", 10}
+	release05 = release{"0.5", "d8c398283adc6fd1ab18a45dd4c7d15eb38aa947", 11}
+	release06 = release{"0.6", "80454dea1e05024ab2877f5461a518e650cc9003", 12}
+	release07 = release{"0.7", "d961a1f48864fc5f7d1c59c0995c4585dba7ad69", 13}
+	release08 = release{"0.8", "d856a3c87b45e71254b657b94634b3ea824882bb", 14}
+	release09 = release{"0.9", "8717ace94b70c2e91eaad38ca54533b0a256ad54", 15}
+
+	// previous is the only release that is upgraded region by region.
+	previous = release09
+	// older are upgraded with all sidecars stopped.
+	older = []release{release01, release02, release03, release04, release05, release06, release07, release08}
 )
 
-// The formats of releasedNewest. This tree has the same or newer ones.
-const (
-	newestSchema = 18
-	newestLevel  = 14
-)
+// since reports whether a release has what another one brought.
+func (r release) since(other release) bool { return r.level >= other.level }
 
-var allReleases = flag.Bool("upgrade.release", false, "upgrade from all released commits, not only from the first and the newest")
+var allReleases = flag.Bool("upgrade.release", false, "upgrade from all released commits, not only from the oldest and the previous one")
 
-// programsOf returns the directory of quorate and paxosctl as of a released commit. Unless the flag asks
-// for all, it skips the test of a release that is neither the first nor the newest.
-func programsOf(ctx context.Context, t *testing.T, commit string) string {
+// skipUnlessAllReleases skips a test that only make test-release runs.
+func skipUnlessAllReleases(t *testing.T) {
 	t.Helper()
-	postgrestest.SkipIfShort(t)
-	if commit != releasedFirst && commit != releasedNewest && !*allReleases {
+	if !*allReleases {
 		skip.Because(t, skip.NotAsked, "give -upgrade.release, as make test-release does")
 	}
+}
+
+// programsOf returns the directory of quorate and paxosctl of a release. Unless the flag asks
+// for all, it skips the test of a release that is neither the oldest nor the previous one.
+func programsOf(ctx context.Context, t *testing.T, from release) string {
+	t.Helper()
+	postgrestest.SkipIfShort(t)
+	if from != older[0] && from != previous {
+		skipUnlessAllReleases(t)
+	}
+	commit := from.commit
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		t.Fatalf("find a place for the released programs: %v", err)

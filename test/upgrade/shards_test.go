@@ -3,7 +3,6 @@ package upgrade
 import (
 	"context"
 	"fmt"
-	"os/exec"
 	"testing"
 	"time"
 
@@ -16,17 +15,12 @@ import (
 // Their tables have no key, so an entry that is applied twice shows as a row too many. The
 // log of a shard has changes of its indexes in every mix of old and new.
 func TestUpgradeWithShards(t *testing.T) {
-	old := programsOf(t.Context(), t, releasedWithShards)
-	cluster.Binaries(t)
-	ctx, cancel := context.WithTimeout(t.Context(), clusterWithin)
-	defer cancel()
-	r := found(ctx, t, old)
+	skipUnlessAllReleases(t)
+	ctx, r := found(t, previous)
 	leaders := map[string]string{"eu": "r2", "us": "r3"}
 	for shard, region := range leaders {
 		r.exec("CREATE SCHEMA "+shard, fmt.Sprintf("CREATE TABLE %s.orders (region text, n int)", shard))
-		if out, err := exec.CommandContext(ctx, r.paxosctl, "shard", "create", shard, "--schema", shard, "--leader", region, "--dir", r.Dir).CombinedOutput(); err != nil {
-			t.Fatalf("make a shard: %v\n%s", err, out)
-		}
+		r.prepare("shard", "create", shard, "--schema", shard, "--leader", region)
 	}
 	cluster.AppenderSchema(r.Cluster, r.Leader())
 	r.writers = cluster.StartAppender(r.Cluster, 2)
