@@ -160,7 +160,9 @@ func (r *renderer) change(c *entry.Change) error {
 			}
 		}
 	case entry.DDL:
-		b := appendChange(r.start(), c)
+		shown := *c
+		shown.Content = withoutSecrets(c.Content)
+		b := appendChange(r.start(), &shown)
 		if len(b) > r.bytesMax {
 			b = append(r.start(), `,"op":"ddl","omitted":{"ddl":`...)
 			b = strconv.AppendInt(b, int64(len(c.Content)), 10)
