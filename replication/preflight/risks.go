@@ -31,13 +31,27 @@ func callersOf(functions string) string {
 			WHERE w.oid >= 16384 AND ` + ofApplication("pg_class", "c.oid") + ` AND w.ev_action::text ~ ` + parsed
 }
 
-// serverRisks and databaseRisks are signs that a program takes the regions for physical copies of one server.
+// keyReaders lists the roles that can read quorate.identity past its row security: by a base backup or a slot, or by a query.
+// The members of such a role can set it. The sidecar's role may become a superuser anyway.
+const keyReaders = `SELECT quote_ident(r.rolname) FROM pg_roles r
+	WHERE (r.rolreplication OR r.rolbypassrls AND pg_has_role(r.oid, 'pg_read_all_data', 'USAGE'))
+		AND NOT EXISTS (SELECT FROM pg_roles s WHERE s.rolsuper AND pg_has_role(r.oid, s.oid, 'MEMBER'))`
+
+// serverRisks and databaseRisks are signs that a program takes the regions for physical copies of one server, or that a role
+// has more power than on such a server.
 var (
 	serverRisks = []change{{
 		name:  "commit_timestamps",
 		query: "SELECT 'track_commit_timestamp' WHERE current_setting('track_commit_timestamp')::bool",
 		text:  "in a follower and after a change of leader, pg_xact_commit_timestamp returns the time of another transaction or none, and a program may use it because this setting is on",
 		mend:  "have the program order changes by their xid8 or read the change feed, and use no Watch API of SpiceDB; if no program needs the setting, turn it off" + seeIDs,
+
+		ofServer: true,
+	}, {
+		name:  "key_readers",
+		query: keyReaders,
+		text:  "these roles are no superusers, but can read the key that signs schema changes, and so make the other regions run commands as any role",
+		mend:  "unless you trust them as superusers, take away REPLICATION, BYPASSRLS or pg_read_all_data (see docs/guides/security.md)",
 
 		ofServer: true,
 	}}
@@ -64,9 +78,9 @@ var (
 	}
 )
 
-// Risks names the signs that a program may get wrong answers about transaction ids or WAL positions. Whether it does, only
-// its operator can tell. So these are notes, which need not go away. It looks at the server, and with databases also at the
-// database of conn and at further ones.
+// Risks names the signs that a program may get wrong answers about transaction ids or WAL positions, and the roles that must be
+// trusted as superusers. Whether that does harm, only the operator can tell. So these are notes, which need not go away.
+// It looks at the server, and with databases also at the database of conn and at further ones.
 func Risks(ctx context.Context, conn *pgx.Conn, databases bool, further []string) (notes []Problem, err error) {
 	if notes, err = findChanges(ctx, conn, serverRisks, true); err != nil || !databases {
 		return notes, err

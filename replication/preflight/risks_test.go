@@ -37,6 +37,10 @@ func TestRisks(t *testing.T) {
 	want["stored_transaction_ids"], want["stored_wal_positions"] = "public.change.id, public.change.seen", "public.change.at"
 	want["server_history"] = "public.became, public.lag, public.times"
 	check()
+	postgrestest.Exec(t, own, "CREATE ROLE analyst IN ROLE pg_read_all_data", "CREATE ROLE exempt BYPASSRLS", "CREATE ROLE sidecar REPLICATION IN ROLE postgres",
+		"CREATE ROLE copier REPLICATION", "CREATE ROLE dumper BYPASSRLS IN ROLE analyst")
+	want["key_readers"] = "copier, dumper"
+	check()
 }
 
 // The manual's table must name each function and view of this version that takes or returns a transaction id or a WAL position.
