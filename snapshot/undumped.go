@@ -115,7 +115,7 @@ func (s *survey) undumped(ctx context.Context) error {
 		}
 		s.m.Undumped = append(s.m.Undumped, found...)
 	}
-	return nil
+	return s.informationSchema(ctx)
 }
 
 // setUndumped must run before the rows are loaded, which may depend on these properties. It passes over the kinds of a newer source.
@@ -125,7 +125,7 @@ func (l *loader) setUndumped(ctx context.Context, conn *pgx.Conn) error {
 			return err
 		}
 	}
-	return nil
+	return l.setInformationSchema(ctx, conn)
 }
 
 // execDespiteNotNull runs a statement that may give a table a parent. PostgreSQL refuses that while the table lacks the
