@@ -43,15 +43,38 @@ BEGIN
 END $$;
 CREATE OR REPLACE TRIGGER replace_log_columns AFTER INSERT ON quorate.log_batch FOR EACH ROW EXECUTE FUNCTION quorate.replace_log_columns();
 
+-- readable_among returns those tables of a transaction whose changes the caller may know of. As in pg_stats, that needs the right
+-- to read all rows. A table that is gone has no privileges left, so only the roles that monitor the server see it.
+-- The log has names without quotes, so any dot may be the one after the schema.
+CREATE OR REPLACE FUNCTION quorate.readable_among(tables text[]) RETURNS text[]
+LANGUAGE plpgsql STABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF pg_has_role('pg_read_all_stats', 'USAGE') THEN
+        RETURN tables;
+    END IF;
+    RETURN ARRAY(
+        SELECT t.name FROM unnest(tables) WITH ORDINALITY t (name, place), string_to_array(t.name, '.') parts
+         WHERE (SELECT bool_and(has_schema_privilege(n.oid, 'USAGE') AND has_any_column_privilege(c.oid, 'SELECT') AND NOT row_security_active(c.oid))
+                  FROM generate_series(1, cardinality(parts) - 1) dot
+                  JOIN pg_namespace n ON n.nspname = array_to_string(parts[:dot], '.')::name,
+                       LATERAL (SELECT c.oid FROM pg_class c WHERE c.relname = array_to_string(parts[dot + 1:], '.')::name AND c.relnamespace = n.oid OFFSET 0) c)
+         ORDER BY t.place);
+END $$;
+
+-- log shows the size of a transaction only to a role that sees all its tables. OFFSET has these looked up once for each stored row.
 CREATE OR REPLACE VIEW quorate.log AS
-    SELECT b.shard, e.slot, e.transaction, e."time", e.region, e.tables, e.rows, e.bytes, e.trace
+    SELECT b.shard, e.slot, e.transaction, e."time", e.region, s.tables,
+           CASE WHEN s.tables IS NOT DISTINCT FROM e.tables THEN e.rows END AS rows, CASE WHEN s.tables IS NOT DISTINCT FROM e.tables THEN e.bytes END AS bytes, e.trace
       FROM quorate.log_batch b, LATERAL jsonb_to_recordset(b.packed) AS e(
-           slot bigint, transaction bigint, "time" timestamptz, region text, tables text[], rows bigint, bytes bigint, trace text)
+           slot bigint, transaction bigint, "time" timestamptz, region text, tables text[], rows bigint, bytes bigint, trace text),
+           LATERAL (SELECT quorate.readable_among(e.tables) OFFSET 0) s (tables)
      WHERE e.transaction IS NOT NULL
     UNION ALL
-    SELECT c.shard, c.first_slot + e.slot, c.first_transaction + e.transaction, c.first_time + coalesce(e."time", 0) * interval '1 microsecond', c.region, c.tables,
-           c.first_rows + coalesce(e.rows, 0), c.first_bytes + coalesce(e.bytes, 0), e.trace
-      FROM quorate.log_columns c, LATERAL unnest(c.slots, c.transactions, c.times, c.rows, c.bytes, c.traces) AS e(slot, transaction, "time", rows, bytes, trace);
+    SELECT c.shard, c.first_slot + e.slot, c.first_transaction + e.transaction, c.first_time + coalesce(e."time", 0) * interval '1 microsecond', c.region, s.tables,
+           CASE WHEN s.tables IS NOT DISTINCT FROM c.tables THEN c.first_rows + coalesce(e.rows, 0) END,
+           CASE WHEN s.tables IS NOT DISTINCT FROM c.tables THEN c.first_bytes + coalesce(e.bytes, 0) END, e.trace
+      FROM quorate.log_columns c, LATERAL (SELECT quorate.readable_among(c.tables) OFFSET 0) s (tables),
+           LATERAL unnest(c.slots, c.transactions, c.times, c.rows, c.bytes, c.traces) AS e(slot, transaction, "time", rows, bytes, trace);
 
 -- log_mark lists the openings, and the gaps as rows without one.
 CREATE OR REPLACE VIEW quorate.log_mark AS
