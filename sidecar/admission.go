@@ -15,7 +15,7 @@ import (
 const admissionEvery = 5 * time.Second
 
 // watchAdmission counts this region as at risk while it would refuse all applications on other machines if it led.
-// HEALTH also names a region that does not know the rules in force, even if it leads. After each reload it has the
+// HEALTH also names a region that does not enforce the rules, or does not know them. After each reload it has the
 // rules read at once, before an edit can hide what the server has loaded.
 func (p *process) watchAdmission(ctx context.Context, parts *parts) error {
 	closed := func() (leader string, is bool) {
@@ -23,10 +23,14 @@ func (p *process) watchAdmission(ctx context.Context, parts *parts) error {
 		return leader, now.EnforcePgHBA && now.Own().Kind != config.KindLearner && p.profiles.AdmitsNoOthers(leader)
 	}
 	parts.region.Health().AddSource(func(_ string, _ time.Time, r *health.Report) {
-		if err := p.gateway.Local().UnknownRules(); err != nil && p.cfg.Current().EnforcePgHBA {
+		if now := p.cfg.Current(); !now.EnforcePgHBA {
+			if now.Own().HasDatabase() {
+				r.Add(health.HBANotEnforced, health.Of("enforce_pg_hba is off, so a role's password is enough from any address", turnOn(now)))
+			}
+		} else if err := p.gateway.Local().UnknownRules(); err != nil {
 			r.Add(health.ServerAtRisk, health.Of(fmt.Sprintf("this region refuses every client of the gateways, because %v", err),
 				"SELECT pg_reload_conf(); -- after you have corrected pg_hba.conf, if it has an error"))
-		} else if files := p.gateway.Local().DoubtfulRules(); len(files) > 0 && p.cfg.Current().EnforcePgHBA {
+		} else if files := p.gateway.Local().DoubtfulRules(); len(files) > 0 {
 			r.Add(health.ServerAtRisk, health.Of(
 				fmt.Sprintf("the gateway may apply older rules than the server until the next reload, because %s changed after the last reload and before the sidecar could read it",
 					strings.Join(files, " and ")),
@@ -51,6 +55,15 @@ func (p *process) watchAdmission(ctx context.Context, parts *parts) error {
 		case <-tick.After(admissionEvery):
 		}
 	}
+}
+
+// turnOn is the command that turns enforce_pg_hba on.
+func turnOn(cfg *config.Config) string {
+	const after = "after you have added lines for your applications to pg_hba.conf in every region, and reloaded the servers"
+	if cfg.Record() != nil {
+		return "paxosctl cluster set enforce_pg_hba=true # " + after
+	}
+	return "sudoedit /etc/quorate/region.yaml # write enforce_pg_hba: true and restart the sidecar, " + after
 }
 
 func (p *process) renewRules(ctx context.Context) {

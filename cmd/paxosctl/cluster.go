@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -204,9 +205,10 @@ func clusterApplyCommand(a *addressing) *cobra.Command {
 		Use:   "apply -f FILE",
 		Short: "Make the regions and the shared settings those of a file",
 		Long: `Make the regions and the shared settings those of a file from paxosctl cluster export,
-in one change. A region that the file lacks is removed, and a setting gets its default. A
-new region joins with quorate join --seed. The change is refused if the record is no
-longer at the file's version; a file without that line replaces any.`,
+in one change. A region that the file lacks is removed, and a setting gets its default,
+except enforce_pg_hba, which stays. A new region joins with quorate join --seed. The change
+is refused if the record is no longer at the file's version; a file without that line
+replaces any.`,
 		Example: "  paxosctl cluster apply -f cluster.yaml --dry-run\n  paxosctl cluster apply -f cluster.yaml",
 		Args:    usage(cobra.NoArgs),
 	}
@@ -249,6 +251,8 @@ func define(r cluster.Recorded, wanted config.Definition) error {
 		region.Kind, region.Peer, region.NATSRoute, region.Leaving = w.Kind, w.Peer, w.NATSRoute, false
 	}
 	r.Settings = wanted.Settings
+	// An omission neither opens the gateways nor locks their clients out.
+	r.Settings.EnforcePgHBA = cmp.Or(wanted.Settings.EnforcePgHBA, was.Settings.EnforcePgHBA)
 	if wanted.Version != 0 && wanted.Version != r.Version && len(was.Changes(r.Record)) > 0 {
 		return fmt.Errorf("refused: the file was made from version %d of the record, which is at version %d: export it again, so that you undo no other change", wanted.Version, r.Version)
 	}

@@ -23,10 +23,11 @@ import (
 
 const invitationHelp = `
 
-With --ca-dir the command prints a token for quorate join, which works for one machine.
+With the cluster's CA the command prints a token for quorate join, which works for one machine.
 It keeps running, signs the certificate for the key that the machine makes, and returns
-when the region has its place in all shards. If it is interrupted, run it again. Without
---ca-dir, for clusters with another CA or without TLS, the machine runs quorate join --seed.`
+when the region has its place in all shards. If it is interrupted, run it again. Root finds
+the CA where quorate init has made it, and --ca-dir names another place. Without the CA,
+for clusters with another one or without TLS, the machine runs quorate join --seed.`
 
 // inviter brings new machines into the cluster.
 type inviter struct {
@@ -51,7 +52,7 @@ func memberAddCommand(a *addressing) *cobra.Command {
 		Short: "Add regions to the cluster",
 		Long: `Add regions to the cluster. Each is seeded, and gets its vote when it has caught up.
 A gateway has no database and no vote: it takes the sessions of applications to the leader.` + invitationHelp,
-		Example: `  paxosctl member add r4 --peer r4.example.com:7460 --ca-dir ca
+		Example: `  sudo paxosctl member add r4 --peer r4.example.com:7460
   paxosctl member add r4 r5 --peer 10.4.0.5:7460 --peer 10.5.0.5:7460 --ca-dir ca
   paxosctl member add app1 --kind gateway --peer 10.1.0.20:7460 --ca-dir ca`,
 		Args: usage(cobra.MinimumNArgs(1)),
@@ -80,7 +81,7 @@ func newInviter(cmd *cobra.Command, a *addressing) *inviter {
 	f := cmd.Flags()
 	f.StringArrayVar(&in.peers, "peer", nil, "`host:port` at which the other regions reach the machine's listen.peer; one for each region")
 	f.StringArrayVar(&in.routes, "nats-route", nil, "`host:port` of its listen.nats_cluster, for the embedded change feed; one for each region")
-	f.StringVar(&in.caDir, "ca-dir", "", "`directory` of the CA from paxosctl cert init")
+	f.StringVar(&in.caDir, "ca-dir", "", "`directory` of the CA from quorate init or paxosctl cert init; default: ca, beside paxosctl's certificate")
 	f.StringSliceVar(&in.hosts, "host", nil, "further `names` and addresses for the certificates that --ca-dir signs, such as that of a load balancer")
 	f.DurationVar(&in.valid, "token-validity", time.Hour, "how long a token can be used")
 	wait := f.Bool("wait", true, "wait until the regions have joined; a token needs that")
@@ -105,6 +106,11 @@ func newInviter(cmd *cobra.Command, a *addressing) *inviter {
 
 // prepare checks the flags, and opens the CA.
 func (in *inviter) prepare(cmd *cobra.Command, a *addressing, wait bool) (err error) {
+	if wait && !cmd.Flags().Changed("ca-dir") {
+		if in.caDir, err = a.authorityOfInit(cmd); err != nil {
+			return err
+		}
+	}
 	switch n := len(in.names); {
 	case len(in.peers) != n && (!in.replace || len(in.peers) > 0):
 		return coded(exitUsage, "give one --peer for each region, in the same order")

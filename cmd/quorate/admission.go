@@ -38,18 +38,18 @@ func (in *initial) readRules(ctx context.Context, conn *pgx.Conn) error {
 	return err
 }
 
-// enforces reports whether the new cluster begins with enforce_pg_hba. Under a file that admits no other machine, that
-// would lock all applications out.
-func (in *initial) enforces() bool { return in.founds && in.rules.AdmitsOthers() }
-
-// tellAdmission says whom the gateways of a new cluster will admit.
+// tellAdmission prints the line of pg_hba.conf that the applications of a new cluster need.
 func (in *initial) tellAdmission(log io.Writer) {
-	if in.enforces() {
-		fmt.Fprintln(log, "-- enforce_pg_hba is on: the gateway admits a client by its own line of pg_hba.conf, and quorate check names the lines that it cannot follow")
-		return
+	kind := "host"
+	if in.rules.TLS && !in.insecure {
+		kind = "hostssl"
 	}
-	fmt.Fprintln(log, "-- enforce_pg_hba is off, because pg_hba.conf admits no other machine: the gateway will admit, from any address, every role with a SCRAM password that may log in from this machine")
-	fmt.Fprintln(log, "-- to limit that, add a line for your applications in every region, and run: paxosctl cluster set enforce_pg_hba=true")
+	if !in.rules.AdmitsOthers() {
+		fmt.Fprintln(log, "-- pg_hba.conf admits no other machine yet.")
+	}
+	fmt.Fprintln(log, "-- The gateway admits a client by its own line of pg_hba.conf. Applications on other machines need a line like this")
+	fmt.Fprintln(log, "-- in every region, with their database, role and network, and then a reload of the server:")
+	fmt.Fprintf(log, "--   %s  app  shop  10.9.0.0/24  scram-sha-256\n", kind)
 }
 
 // tellLackingLines prints those of the cluster's lines of pg_hba.conf and pg_ident.conf that this server does not have.

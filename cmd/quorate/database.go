@@ -211,6 +211,9 @@ With --settings-only it checks only the settings in the file and those of the se
 may be an empty one that was started for this check. The Helm chart tries new values so.`,
 		`  quorate check --config /etc/quorate/region.yaml`,
 		func(cmd *cobra.Command, at site.Site, cfg config.Config) error {
+			if err := requireStated(cfg); err != nil {
+				return err
+			}
 			if settingsOnly {
 				return checkSettings(cmd.Context(), cfg, cmd.OutOrStdout())
 			}

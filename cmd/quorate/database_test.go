@@ -24,7 +24,7 @@ func TestCheckPrintsGrants(t *testing.T) {
 	admin := postgrestest.Connect(t, server, "postgres")
 	postgrestest.Exec(t, admin, "CREATE DATABASE app", "CREATE ROLE sidecar LOGIN")
 	file := filepath.Join(t.TempDir(), "region.yaml")
-	text := fmt.Sprintf(`{cluster: c, region: r1, data_dir: /tmp/none, postgres: {dsn: "%s", superuser: postgres}, regions: [{name: r1, peer: "h:1"}]}`,
+	text := fmt.Sprintf(`{cluster: c, region: r1, data_dir: /tmp/none, tls: {insecure: true}, postgres: {dsn: "%s", superuser: postgres}, regions: [{name: r1, peer: "h:1"}]}`,
 		strings.Replace(server.DSN("app"), "postgres@", "sidecar@", 1))
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)

@@ -6,23 +6,18 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net"
 	"os"
-	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/spf13/cobra"
 
 	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
-	"quorate/sidecar/host/credentials"
 )
 
 func initCommand() *cobra.Command {
 	in := initial{}
-	var caDir string
 	cmd := &cobra.Command{
 		Use:   "init --region NAME --peer NAME=HOST:PORT …",
 		Short: "Write a first region.yaml for the PostgreSQL server of this machine",
@@ -36,11 +31,15 @@ quorate join bring the others. All databases of the server are replicated, excep
 postgres and scratch databases. If there are several, --dsn must name the first one, which
 alone has the change feed and shards, and cannot be dropped or renamed.
 
+Unless --insecure is given, certificates for this region and for paxosctl are written beside
+the file, so --out or --start is needed. The first --peer makes the cluster's CA, which only
+the user who runs the command can read. The other peers need a copy of it.
+
 ` + startHelp + "\n\n" + exitCodesHelp,
-		Example: `  sudo quorate init --region r1 --peer r1=10.1.0.5:7460 --ca-dir /root/ca --start
-  sudo -u postgres quorate init --region r1 --out region.yaml \
+		Example: `  sudo quorate init --region r1 --peer r1=10.1.0.5:7460 --start
+  sudo -u postgres quorate init --region r1 --insecure --out region.yaml \
     --peer r1=10.1.0.5:7460 --peer r2=10.2.0.5:7460 --peer r3=10.3.0.5:7460
-  sudo quorate init --instance shop --region r1 --peer r1=10.1.0.5:7480 --ca-dir /root/ca-shop \
+  sudo quorate init --instance shop --region r1 --peer r1=10.1.0.5:7480 \
     --dsn 'postgres://postgres@/?host=/var/run/postgresql&port=5433' --start`,
 		Args: noArgs,
 	}
@@ -48,9 +47,10 @@ alone has the change feed and shards, and cannot be dropped or renamed.
 	f.StringVar(&in.cluster, "cluster", "main", "`name` of the cluster, the same in every region; an instance has its own name as the default")
 	f.StringVar(&in.region, "region", "", "`name` of this machine's region")
 	f.StringArrayVar(&in.peers, "peer", nil, "a region and where its sidecar is reached: `NAME=HOST:PORT`; repeat it for each")
-	f.StringVar(&in.out, "out", "", "`file` to write, which must not exist; default: stdout")
-	f.StringVar(&caDir, "ca-dir", "", "`directory` of the cluster's CA, which is made if it is missing: certificates for this region and for paxosctl are written beside --out")
-	f.StringSliceVar(&in.hosts, "host", nil, "further `names` and addresses for the certificate that --ca-dir makes, such as that of a load balancer")
+	f.StringVar(&in.out, "out", "", "`file` to write, which must not exist; default with --insecure: stdout")
+	f.StringVar(&in.caDir, "ca-dir", "", "`directory` of the cluster's CA, which is made if it is missing; default: ca, beside the file")
+	f.BoolVar(&in.insecure, "insecure", false, "make no certificates: anyone who can reach the sidecar's ports can read and change everything")
+	f.StringSliceVar(&in.hosts, "host", nil, "further `names` and addresses for this region's certificate, such as that of a load balancer")
 	f.Uint64Var(&in.transactionID, "transaction-id", 0, "on a new server beside an old one: the transaction `id` that quorate check prints there")
 	in.addFlags(cmd)
 	cmd.RunE = in.runAtSite(func(cmd *cobra.Command) error {
@@ -58,14 +58,8 @@ alone has the change feed and shards, and cannot be dropped or renamed.
 		if err := errors.Join(in.complete(), in.checkOut()); err != nil {
 			return &usageError{err}
 		}
-		if caDir == "" && in.hosts != nil {
-			return &usageError{errors.New("--host needs --ca-dir, which makes the certificate")}
-		}
-		if caDir != "" {
-			if in.out == "" {
-				return &usageError{errors.New("--ca-dir needs --out or --start: the certificates are written beside the file")}
-			}
-			in.tls = in.certificateFiles()
+		if err := in.planCertificates(); err != nil {
+			return &usageError{err}
 		}
 		if err := in.validate(cmd.Context()); err != nil {
 			return err
@@ -79,8 +73,8 @@ alone has the change feed and shards, and cannot be dropped or renamed.
 				return err
 			}
 		}
-		if caDir != "" {
-			if err := in.certify(caDir, cmd.ErrOrStderr()); err != nil {
+		if !in.insecure {
+			if err := in.certify(cmd.ErrOrStderr()); err != nil {
 				return err
 			}
 		}
@@ -90,52 +84,6 @@ alone has the change feed and shards, and cannot be dropped or renamed.
 		return tellLacking(cmd.ErrOrStderr(), lacking)
 	})
 	return cmd
-}
-
-// certificateLife is that of the certificates which init issues.
-const certificateLife = 365 * 24 * time.Hour
-
-// certify issues the certificates of this region and of its administrator, unless they are there.
-func (in *initial) certify(caDir string, log io.Writer) error {
-	ca, err := credentials.OpenAuthority(caDir)
-	if errors.Is(err, fs.ErrNotExist) {
-		if !in.creates() { // the others would not trust a new one
-			return &usageError{fmt.Errorf("--ca-dir: %s has no CA, and only the first --peer makes one: copy that, or begin with one region and use paxosctl member add", caDir)}
-		}
-		ca, err = credentials.NewAuthority(caDir, in.cluster)
-	}
-	if err != nil {
-		return err
-	}
-	if ca.Cluster != in.cluster {
-		return &usageError{fmt.Errorf("--ca-dir: the CA is that of cluster %s, and --cluster is %s", ca.Cluster, in.cluster)}
-	}
-	if err := in.makeDirectory(); err != nil {
-		return err
-	}
-	dir := filepath.Dir(in.tls.Cert)
-	host, _, _ := net.SplitHostPort(in.address) // file has checked it
-	_, err = ca.Issue(dir, in.region, credentials.Identity{Region: in.region}, append([]string{host, "localhost", "127.0.0.1", "::1"}, in.hosts...), certificateLife)
-	if err == nil || errors.Is(err, fs.ErrExist) {
-		_, err = ca.Issue(dir, "paxosctl", credentials.Identity{Role: credentials.RoleAdmin}, nil, certificateLife)
-	}
-	if err != nil && !errors.Is(err, fs.ErrExist) {
-		return err
-	}
-	if _, err := os.Stat(in.tls.CA); errors.Is(err, fs.ErrNotExist) {
-		text, err := os.ReadFile(ca.CA())
-		if err != nil {
-			return err
-		}
-		if err := os.WriteFile(in.tls.CA, text, 0o644); err != nil {
-			return err
-		}
-	}
-	if _, err := credentials.Open(in.tls); err != nil {
-		return fmt.Errorf("%w: move the certificates in %s away, and repeat the command", err, dir)
-	}
-	_, err = fmt.Fprintf(log, "-- certificates are in %s; move the CA in %s off this machine when the regions have joined\n", dir, caDir)
-	return err
 }
 
 // complete checks what was given.

@@ -21,7 +21,7 @@ func TestInit(t *testing.T) {
 	admin := postgrestest.Connect(t, server, "postgres")
 	file := filepath.Join(t.TempDir(), "region.yaml")
 	initialise := func(more ...string) (string, error) {
-		return execute(t, append(append([]string{"init", "--region", "r2", "--dsn", server.DSN("postgres"), "--out", file}, threePeers...), more...)...)
+		return execute(t, append(append([]string{"init", "--region", "r2", "--dsn", server.DSN("postgres"), "--insecure", "--out", file}, threePeers...), more...)...)
 	}
 	if out, err := initialise(); exitCode(err) != exitUnfit || !strings.Contains(err.Error(), "CREATE DATABASE app") {
 		t.Errorf("without a database to replicate: %v, %s", err, out)
@@ -38,7 +38,7 @@ func TestInit(t *testing.T) {
 	if cfg.Region != "r2" || cfg.Listen.Peer != "10.2.0.5:7460" || len(cfg.Regions) != 3 {
 		t.Errorf("the file says %+v", cfg)
 	}
-	if cfg.EnforcePgHBA || !strings.Contains(out, "the gateway will admit, from any address") {
+	if !cfg.EnforcePgHBA || !strings.Contains(out, "admits no other machine yet") || !strings.Contains(out, "host  app  shop  10.9.0.0/24  scram-sha-256") {
 		t.Errorf("under a pg_hba.conf that admits no other machine, enforce_pg_hba is %t, and init says: %s", cfg.EnforcePgHBA, out)
 	}
 	conn, err := connect(t.Context(), cfg)
@@ -66,8 +66,8 @@ func TestInit(t *testing.T) {
 		t.Fatal(err)
 	}
 	out, _ = initialise("--dsn", server.DSN("other"), "--out", file+"2")
-	if cfg, err := config.Load(file + "2"); err != nil || !cfg.EnforcePgHBA {
-		t.Errorf("enforce_pg_hba is off although a line admits another machine: %v", err)
+	if cfg, err := config.Load(file + "2"); err != nil || cfg.Unstated(true, nil) != nil || strings.Contains(out, "admits no other machine") {
+		t.Errorf("with a line that admits another machine: %v, %s", err, out)
 	}
 	if !strings.Contains(out, `-- the cluster replicates "other" as its first database, and also "Shop & more"`) || strings.Contains(out, "holds tables") {
 		t.Errorf("with the first of two named: %s", out)
@@ -108,7 +108,7 @@ func TestInitUsage(t *testing.T) {
 
 func TestInitialFileOfLocalServer(t *testing.T) {
 	dsn := pgserver.WithDatabase(localServer, "app")
-	in := initial{cluster: "main", region: "r1", dataDir: "/var/lib/quorate", dsn: dsn, peers: []string{"r1=10.1.0.5:7460"}}
+	in := initial{cluster: "main", region: "r1", dataDir: "/var/lib/quorate", dsn: dsn, insecure: true, peers: []string{"r1=10.1.0.5:7460"}}
 	if err := in.complete(); err != nil {
 		t.Fatal(err)
 	}
@@ -119,8 +119,8 @@ func TestInitialFileOfLocalServer(t *testing.T) {
 
 // The packages contain an example, which must be a valid configuration, and so does the manifest.
 func TestExample(t *testing.T) {
-	if _, err := config.Load("../../deploy/package/region.yaml"); err != nil {
-		t.Error(err)
+	if cfg, err := config.Load("../../deploy/package/region.yaml"); err != nil || cfg.Unstated(true, nil) != nil || cfg.TLS.Insecure || !cfg.EnforcePgHBA {
+		t.Errorf("the example is %+v: %v", cfg, err)
 	}
 	manifest, err := os.ReadFile("../../deploy/kubernetes/region.yaml")
 	if err != nil {

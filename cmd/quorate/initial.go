@@ -37,6 +37,8 @@ type initial struct {
 	kind                          string            // of this region; empty: a voter
 	listen                        map[string]string // what is laid over the section listen
 	tls                           credentials.Files // zero: no TLS
+	insecure                      bool              // no TLS was asked for
+	caDir                         string            // of the CA with which init makes certificates
 	hosts                         []string          // further names for the certificate that init makes
 	inherited                     []byte            // further settings, as YAML
 	founds                        bool              // the file creates a cluster
@@ -350,21 +352,15 @@ listen:
 	for _, key := range slices.Sorted(maps.Keys(listen)) {
 		fmt.Fprintf(&b, "  %s: %s\n", quoted(key), quoted(listen[key]))
 	}
-	if in.tls != (credentials.Files{}) {
-		fmt.Fprintf(&b, "\ntls:\n  ca: %s\n  cert: %s\n  key: %s\n", quoted(in.tls.CA), quoted(in.tls.Cert), quoted(in.tls.Key))
+	if in.insecure {
+		b.WriteString("\n# Anyone who can reach the sidecar's ports can read and change everything: see docs/guides/security.md.\ntls:\n  insecure: true\n")
 	} else {
-		fmt.Fprintf(&b, `
-# Certificates, for a network that others use too: see docs/guides/security.md.
-# tls:
-#   ca: %s/ca.crt
-#   cert: %[1]s/%s.crt
-#   key: %[1]s/%[2]s.key
-`, in.at.ConfigDir(), in.region)
+		fmt.Fprintf(&b, "\ntls:\n  ca: %s\n  cert: %s\n  key: %s\n", quoted(in.tls.CA), quoted(in.tls.Cert), quoted(in.tls.Key))
 	}
 	if len(in.inherited) > 0 {
 		fmt.Fprintf(&b, "\n# As in the other regions.\n%s", in.inherited)
 	}
-	if in.enforces() {
+	if in.founds {
 		b.WriteString("\n# The gateway admits a client by its own line of pg_hba.conf.\nenforce_pg_hba: true\n")
 	}
 	b.WriteString("\n# Regions and shared settings are changed with paxosctl member and paxosctl cluster.\ncluster_record: true\n")

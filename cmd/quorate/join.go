@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"go.yaml.in/yaml/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	grpccredentials "google.golang.org/grpc/credentials"
@@ -49,7 +50,7 @@ and is seeded when it starts.
 The token from member add works for one machine. The region's key is made here and never
 leaves. If the command is interrupted, run it again with the same token. Clusters with
 another CA or without TLS have no token: give --region and --seed, and the files of the
-region's certificate.
+region's certificate. Without those files, region.yaml says tls.insecure.
 
 ` + startHelp + "\n\n" + exitCodesHelp,
 		Example: `  sudo quorate join --token-file - --start
@@ -102,7 +103,7 @@ func (j *joiner) authenticate(stdin io.Reader) (err error) {
 	case j.region == "" || len(j.seeds) == 0:
 		return errors.New("give --token-file, or --region and --seed, as paxosctl member add has printed")
 	case !own:
-		j.transport = insecure.NewCredentials()
+		j.transport, j.insecure = insecure.NewCredentials(), true
 		return nil
 	case j.tls.CA == "" || j.tls.Cert == "" || j.tls.Key == "":
 		return errors.New("--ca, --cert and --key go together")
@@ -188,7 +189,10 @@ func (j *joiner) learn(reply *sidecarpb.EnrollReply) error {
 	if err != nil || !record.Stays(j.region) {
 		return fmt.Errorf("the cluster's answer cannot be read: install the version that it runs (%v)", err)
 	}
-	j.cluster, j.inherited, j.routes = reply.Cluster, reply.Settings, map[string]string{}
+	if j.inherited, err = withEnforcement(reply.Settings, record); err != nil {
+		return fmt.Errorf("the cluster's settings cannot be read: %w", err)
+	}
+	j.cluster, j.routes = reply.Cluster, map[string]string{}
 	j.transactionID = reply.TransactionId
 	j.kind, j.address = record.Region(j.region).Kind, record.Region(j.region).Peer
 	for _, r := range record.Definition().Regions {
@@ -206,6 +210,16 @@ func (j *joiner) learn(reply *sidecarpb.EnrollReply) error {
 		this.Replica = int(id.ReplicaID)
 	}
 	return machine.Refusal(this, machine.Cluster{Record: record})
+}
+
+// withEnforcement adds enforce_pg_hba to the settings that a region of release 0.9 has sent. There the record alone decides.
+func withEnforcement(settings []byte, record *config.Record) ([]byte, error) {
+	const key = "enforce_pg_hba"
+	var sent map[string]any
+	if err := yaml.Unmarshal(settings, &sent); err != nil || sent[key] != nil {
+		return settings, err
+	}
+	return fmt.Appendf(settings, "%s: %t\n", key, record.Settings.Enforces()), nil
 }
 
 // askEvery is the interval at which the cluster is asked again.

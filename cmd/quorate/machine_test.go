@@ -30,7 +30,7 @@ func TestCheckOfALostLogDirectory(t *testing.T) {
 // regionFile writes a configuration whose PostgreSQL does not answer.
 func regionFile(t *testing.T, text string) string {
 	t.Helper()
-	const rest = "\npostgres: {dsn: \"postgres://postgres@/app?host=/nonexistent\"}\nregions: [{name: r1, peer: \"127.0.0.1:1\"}, {name: r2, peer: \"127.0.0.1:2\"}]\n"
+	const rest = "\ntls: {insecure: true}\nenforce_pg_hba: true\npostgres: {dsn: \"postgres://postgres@/app?host=/nonexistent\"}\nregions: [{name: r1, peer: \"127.0.0.1:1\"}, {name: r2, peer: \"127.0.0.1:2\"}]\n"
 	file := filepath.Join(t.TempDir(), "region.yaml")
 	if err := os.WriteFile(file, []byte("cluster: demo\n"+text+rest), 0o600); err != nil {
 		t.Fatal(err)

@@ -57,6 +57,9 @@ regions:
   - {name: r2, peer: "127.0.0.1:2"}
   - {name: r3, peer: "127.0.0.1:3"}
 `, t.TempDir(), dsn)
+	if !strings.Contains(text, "\ntls:") {
+		text += "tls: {insecure: true}\n"
+	}
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -133,7 +136,7 @@ func TestInstallAndUninstall(t *testing.T) {
 			t.Fatalf("%s: got %v, %s; want %s", command, err, out, want)
 		}
 	}
-	step("check", "warning: tls: missing")
+	step("check", "warning: tls.insecure")
 	step("check", "schema quorate: not installed")
 	step("install", "nothing is installed yet")
 	if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "0000000000000001", Region: "r1"}); err != nil {

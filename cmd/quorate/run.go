@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"time"
@@ -9,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"quorate/sidecar"
+	"quorate/sidecar/cluster"
 	"quorate/sidecar/cluster/neighbours"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/host/cputuning"
@@ -25,10 +27,16 @@ is as safe, but another region then takes over one lease later.
 It logs to stderr.`,
 		`  quorate run --config /etc/quorate/region.yaml`,
 		func(cmd *cobra.Command, at site.Site, cfg config.Config) error {
+			if err := requireStated(cfg); err != nil {
+				return err
+			}
 			if !neighbours.Established(cfg) { // no file of another sidecar keeps a region of a cluster from starting
 				if err := requireApart(cmd, at, cfg); err != nil {
 					return err
 				}
+			}
+			if err := cluster.MarkIfNew(cfg.DataDir); err != nil {
+				return err
 			}
 			if err := os.Setenv(site.InstanceVariable, at.Instance); err != nil { // for site.Here
 				return err
@@ -49,6 +57,16 @@ It logs to stderr.`,
 			}
 			return err
 		})
+}
+
+// requireStated refuses a file that leaves open whether the region uses TLS, or whether it enforces pg_hba.conf.
+func requireStated(cfg config.Config) error {
+	recorded := cfg
+	unread := followRecord(&recorded) // it may have decided
+	if err := cluster.RequireStated(cfg, recorded.Record()); err != nil {
+		return &usageError{fmt.Errorf("incomplete configuration:\n%w", errors.Join(err, unread))}
+	}
+	return nil
 }
 
 // newLogger returns a logger to stderr with the configured level and format.

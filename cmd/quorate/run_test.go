@@ -57,6 +57,7 @@ func startSidecar(t *testing.T, dsn string) *process {
 region: r1
 data_dir: %s/data
 postgres: {dsn: %q}
+tls: {insecure: true}
 listen: {admin: %q, peer: "127.0.0.1:%d"}
 regions:
   - {name: r1, peer: "127.0.0.1:%d"}

@@ -22,6 +22,7 @@ contents:
     type: tree
     expand: true
 scripts:
+  preinstall: deploy/package/scripts/preinstall.sh
   postinstall: deploy/package/scripts/postinstall.sh
   preremove: deploy/package/scripts/preremove.sh
   postremove: deploy/package/scripts/postremove.sh

@@ -15,7 +15,8 @@ data_dir: /var/lib/quorate
 
 postgres:
   # The first replicated database, as a superuser (or see superuser in docs/reference/configuration.md). It must exist, and not be called postgres.
-  dsn: postgres://postgres@127.0.0.1:5432/app
+  # The socket admits the sidecar's user without a password, so a new password of postgres needs no change here.
+  dsn: postgres://postgres@/app?host=/var/run/postgresql
 
 listen:
   # Where the other regions reach this sidecar: an address of a private network.
@@ -24,11 +25,14 @@ listen:
   postgres: 127.0.0.1:7464
   postgres_read: 127.0.0.1:7465
 
-# Certificates, for a network that others use too: see docs/guides/security.md.
-# tls:
-#   ca: /etc/quorate/ca.crt
-#   cert: /etc/quorate/r1.crt
-#   key: /etc/quorate/r1.key
+# The region's certificate: see docs/guides/security.md.
+tls:
+  ca: /etc/quorate/ca.crt
+  cert: /etc/quorate/r1.crt
+  key: /etc/quorate/r1.key
+
+# The gateway admits a client by its own line of pg_hba.conf.
+enforce_pg_hba: true
 
 # The same list in every region, in the same order.
 regions:

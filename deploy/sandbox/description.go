@@ -55,8 +55,6 @@ type Description struct {
 	TLS     bool   `json:"tls,omitempty"` // with certificates in CertificateDir
 	// OrdinaryRole: the sidecars log in as a role that is no superuser.
 	OrdinaryRole bool `json:"ordinary_role,omitempty"`
-	// EnforcePgHBA is that setting of the sidecars. A sandbox of an earlier version goes on without it.
-	EnforcePgHBA bool `json:"enforce_pg_hba,omitempty"`
 	// The sizes of the quorums and the losses that they stand, as in the sidecars'
 	// configuration; 0 and nil: not set there.
 	Phase1            int  `json:"phase1_quorum,omitempty"`

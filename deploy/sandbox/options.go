@@ -56,7 +56,7 @@ func describe(dir string, o Options) (*Description, error) {
 		if err != nil {
 			return nil, err
 		}
-		d = &Description{Version: descriptionVersion, Cluster: clusterName, WAN: WANNone, TLS: true, EnforcePgHBA: true, PostgresRoot: root}
+		d = &Description{Version: descriptionVersion, Cluster: clusterName, WAN: WANNone, TLS: true, PostgresRoot: root}
 		if d.Regions, err = o.newRegions(); err != nil {
 			return nil, err
 		}

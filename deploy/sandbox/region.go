@@ -143,6 +143,8 @@ func (r *region) writeConfig(d *Description, binDir, otlp string) error {
 		"tracing":          map[string]any{"otlp": otlp},
 		"feed":             map[string]any{"enabled": d.Feed},
 		"consensus":        consensus,
+		"enforce_pg_hba":   true,
+		"tls":              map[string]any{"insecure": true},
 	}
 	if d.TLS {
 		files := certificateFiles(filepath.Dir(r.dir), r.Name)
@@ -158,7 +160,6 @@ func (r *region) writeConfig(d *Description, binDir, otlp string) error {
 	if d.OrdinaryRole {
 		settings["postgres"] = map[string]any{"dsn": r.sidecarDSN(sidecarRole), "superuser": "postgres", "bin_dir": binDir}
 	}
-	settings["enforce_pg_hba"] = d.EnforcePgHBA
 	if d.DurabilityRegions != nil {
 		settings["durability_regions"] = *d.DurabilityRegions
 	}
@@ -187,9 +188,6 @@ func (r *region) writeConfig(d *Description, binDir, otlp string) error {
 			settings[section] = in
 		}
 		in[setting] = value
-	}
-	if settings["enforce_pg_hba"] == false { // the default, and a key that older sidecars refuse
-		delete(settings, "enforce_pg_hba")
 	}
 	b, err := yaml.Marshal(settings)
 	if err != nil {

@@ -148,6 +148,10 @@ func (r *Records) Propose(ctx context.Context, req *sidecarpb.ProposeRecordReque
 		if now.Epoch != req.Epoch {
 			return plan{}, errBusy
 		}
+		// paxosctl of release 0.9 sends false as absence. Once the record has decided, the files need not have the key.
+		if was := r.members.cfg.Record(); record.Settings.EnforcePgHBA == nil && was != nil && was.Settings.EnforcePgHBA != nil {
+			record.Settings.EnforcePgHBA = new(false)
+		}
 		if err := errors.Join(r.checkGateways(record), r.checkAdmission(record)); err != nil {
 			return plan{}, err
 		}
@@ -172,7 +176,7 @@ func (r *Records) checkGateways(record *config.Record) error {
 
 // checkAdmission refuses to turn enforce_pg_hba on while a region could not uphold it.
 func (r *Records) checkAdmission(record *config.Record) error {
-	if was := r.members.cfg.Record(); !record.Settings.EnforcePgHBA || was != nil && was.Settings.EnforcePgHBA {
+	if was := r.members.cfg.Record(); !record.Settings.Enforces() || was != nil && was.Settings.Enforces() {
 		return nil
 	}
 	if level := r.region.Status().LogLevel; level < catalog.LevelAdmission {
@@ -369,12 +373,15 @@ func (r *Records) readFiles(ctx context.Context) (map[string]config.Definition, 
 	})
 	for _, a := range answers.Again(ctx).All {
 		err := a.Err
+		var file config.Definition
 		if err == nil {
-			files[a.Region], err = config.ParseDefinition("region.yaml of "+a.Region, a.Value.File)
+			file, err = config.ParseDefinition("region.yaml of "+a.Region, a.Value.File)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("region %s does not show its region.yaml (%s): all regions must be up", a.Region, status.Convert(err).Message())
 		}
+		file.Settings.EnforcePgHBA = new(file.Settings.Enforces()) // release 0.9 sends false as absence
+		files[a.Region] = file
 	}
 	return files, nil
 }

@@ -236,6 +236,7 @@ func start(t *testing.T, change ...func(*Config)) *regions {
 		}
 		cfg := config.Default()
 		cfg.Cluster, cfg.Region, cfg.Regions = "test", name, list
+		cfg.EnforcePgHBA = false // ownline_test.go turns it on
 		cfg.Listen.Peer, cfg.Listen.Postgres, cfg.Listen.PostgresRead = list[i].Peer, free(), free()
 		cfg.TLS = config.TLS{CA: files.CA, Cert: files.Cert, Key: files.Key}
 		log := slog.New(slog.NewTextHandler(t.Output(), nil)).With("region", name)

@@ -73,7 +73,7 @@ func (a *Appender) checkFeed(t *testing.T, js jetstream.JetStream, shard string)
 // beginWithFeed makes r1 a cluster of one region, whose consumer "reader" has read the first row of the table kept.
 func (c *Cluster) beginWithFeed(r1 *machine) {
 	r1.t.Helper()
-	r1.setUp(r1.t, "", "init", "--region", "r1", "--peer", "r1="+r1.Address("peer")).ends(r1.t, "")
+	r1.setUp(r1.t, "", "init", "--insecure", "--region", "r1", "--peer", "r1="+r1.Address("peer")).ends(r1.t, "")
 	r1.configure("feed: {enabled: true}\n")
 	r1.start()
 	c.awaitOutput("(?m)^r1 .*leading .* ok$", "--addr", r1.Address("admin"), "status")

@@ -55,6 +55,7 @@ func newSite(t testing.TB, cluster, name string, server *postgres.Server) *site 
 	s.config = map[string]any{
 		"cluster": cluster, "region": name, "data_dir": s.dataDir(),
 		"postgres": map[string]any{"dsn": dsn},
+		"tls":      map[string]any{"insecure": true},
 		"listen":   map[string]any{"peer": s.peer, "admin": s.admin},
 		"log":      map[string]any{"dir": s.logDir(), "segment_bytes": 1 << 20},
 	}

@@ -92,12 +92,12 @@ func TestMoveToTLS(t *testing.T) {
 
 	// A region that comes back with its file of before stays outside.
 	last := sites[2]
-	delete(last.config, "tls")
+	last.config["tls"] = map[string]any{"insecure": true}
 	last.kill()
 	last.asks = nil
 	last.start()
 	last.await("shut out", func(st standing) bool { return !st.Healthy && strings.Contains(st.Health, "no leader") })
-	mustHold(t, "the log of r3", last.said(), "tls: missing")
+	mustHold(t, "the log of r3", last.said(), "tls.insecure: anyone")
 }
 
 func leaderLast(sites []*site, leader *site) (order []*site) {

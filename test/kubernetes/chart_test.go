@@ -109,7 +109,7 @@ var mutants = []struct{ name, rule, file, before, after string }{
 	{"TLS is left out", ruleTLS, "_region.tpl", `{{- $_ := set $file "tls" $tls -}}`, ""},
 	{"each upgrade makes a new password", ruleKeeps, "configmap.yaml", "{{- if $r.gateways }}",
 		"---\n{apiVersion: v1, kind: Secret, metadata: {name: postgres}, stringData: {password: {{ randAlphaNum 24 | quote }}}}\n{{- if $r.gateways }}"},
-	{"an upgrade enforces pg_hba.conf", ruleAdmits, "_region.tpl", "(or .Release.IsInstall $installed.enforce_pg_hba)", "true"},
+	{"pg_hba.conf is not enforced", ruleAdmits, "_region.tpl", `"enforce_pg_hba" true`, `"enforce_pg_hba" false`},
 	{"liveness asks /readyz", ruleProbes, "_pod.tpl", "livenessProbe:\n  httpGet: {path: /healthz", "livenessProbe:\n  httpGet: {path: /readyz"},
 	{"create-cluster is written", ruleCreate, "_regionpod.tpl", "      preStop: # end",
 		"      postStart: {exec: {command: [install, -D, /dev/null, /var/lib/quorate/data/create-cluster]}}\n      preStop: # end"},

@@ -26,7 +26,7 @@ const (
 	ruleSees     = "the sidecar sees its server"
 	ruleDatabase = "the defaults are those of a database"
 	ruleWired    = "every port and path leads somewhere"
-	ruleAdmits   = "only a first installation turns on enforce_pg_hba"
+	ruleAdmits   = "pg_hba.conf is enforced unless the values turn that off"
 )
 
 // enforcing is the line of region.yaml that ruleAdmits is about.
@@ -64,14 +64,9 @@ func (h helm) violations(v values) ([]string, error) {
 			return nil, err
 		}
 		if i == 0 {
-			// helm template finds no installed region, so this is an upgrade of one without enforce_pg_hba. TestAPIServer has the other case.
-			upgraded, err := h.render(v, name, "--is-upgrade")
-			if err != nil {
-				return nil, err
-			}
 			j.require(strings.Contains(r.text, enforcing), ruleAdmits, "a first installation does not enforce it")
-			j.require(!strings.Contains(upgraded.text, enforcing), ruleAdmits, "an upgrade turns it on")
-			again, err := h.render(v, name, "--is-upgrade", "--set=config.enforce_pg_hba=true")
+			// helm template finds no installed region. TestAPIServer upgrades one that has the setting off.
+			again, err := h.render(v, name, "--is-upgrade")
 			if err != nil {
 				return nil, err
 			}
@@ -158,7 +153,7 @@ func (j *judge) member(r release, p pod) {
 	j.passedOn(p, cfg)
 
 	tls := j.values["tls"].(values)
-	j.require(cfg.TLS.Enabled() == (tls["insecure"] != true) && cfg.TLS.AllowPlain == (tls["allowPlain"] == true), ruleTLS, "%s has tls %+v", cfg.Region, cfg.TLS)
+	j.require(cfg.TLS.Enabled() == (tls["insecure"] != true) && cfg.Unstated(true, nil) == nil && cfg.TLS.AllowPlain == (tls["allowPlain"] == true), ruleTLS, "%s has tls %+v", cfg.Region, cfg.TLS)
 	if cfg.TLS.Enabled() {
 		for _, file := range []string{cfg.TLS.CA, cfg.TLS.Cert, cfg.TLS.Key} {
 			j.certificate(r, p, file, cfg.Region)

@@ -76,6 +76,12 @@ func (s *server) whatCannotChange(t *testing.T) {
 	if file := n.list("v1", "configmaps")["quorate"].Data["region.yaml"]; !strings.Contains(file, enforcing) {
 		t.Errorf("an upgrade with the same values has turned enforce_pg_hba off:\n%s", file)
 	}
+	off := with(values{"config": values{"enforce_pg_hba": false}})
+	must(t, n.helm("upgrade", off, "r1", "--no-hooks"))
+	if err := n.helm("upgrade", three(), "r1", "--no-hooks"); err == nil || !strings.Contains(err.Error(), "config.enforce_pg_hba") {
+		t.Errorf("the region has enforce_pg_hba off, and values without it give %v", err)
+	}
+	must(t, n.helm("upgrade", off, "r1", "--no-hooks", "--set=config.enforce_pg_hba=true"))
 	before := n.versions()
 	postgres := func(v values) values { return with(values{"postgres": v}) }
 	for _, tc := range []struct {
@@ -142,6 +148,10 @@ func (s *server) fromTheManifest(t *testing.T) {
 	if err := n.helm("install", v, "r2", takeOver...); err == nil || !strings.Contains(err.Error(), "runs r1") {
 		t.Errorf("as another region: %v", err)
 	}
+	if err := n.helm("install", v, "r1", takeOver...); err == nil || !strings.Contains(err.Error(), "config.enforce_pg_hba") {
+		t.Errorf("the manifest lacks enforce_pg_hba, and so do the values: %v", err)
+	}
+	v["config"] = values{"enforce_pg_hba": true}
 	if err := n.helm("install", v, "r1", takeOver...); err == nil || !strings.Contains(err.Error(), "--cascade=orphan") {
 		t.Errorf("with the manifest's StatefulSet: %v", err)
 	}

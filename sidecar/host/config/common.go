@@ -17,6 +17,9 @@ func (c *Config) Common() map[string]string {
 			put(s.Key, s.Value)
 		}
 	}
+	if !c.Record().decidesEnforcement() {
+		put(enforcementKey, c.EnforcePgHBA)
+	}
 	if !c.Own().HasDatabase() {
 		return settings
 	}

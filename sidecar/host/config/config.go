@@ -58,9 +58,9 @@ type Config struct {
 	RemoteApplyRegions []string `yaml:"remote_apply_regions,omitempty"`
 	// EnforcePgHBA is whether a client of a gateway is admitted by [its own line of
 	// pg_hba.conf](../guides/security.md#pg_hbaconf). If false, only the line for the sidecar's address
-	// counts, and logins that their own line would refuse are logged. quorate init turns it on if
-	// a line admits another machine. Must be the same in every region.
-	EnforcePgHBA bool `yaml:"enforce_pg_hba,omitempty"`
+	// counts, and logins that their own line would refuse are logged. The file of an
+	// [upgraded region](../upgrading.md) must state it, unless the cluster record does. Must be the same in every region.
+	EnforcePgHBA bool `yaml:"enforce_pg_hba"`
 	// PeerCompression is whether entries are compressed on their way to the other
 	// regions: on, off, or auto, which is on unless the other region is on this machine.
 	// It needs tls.
@@ -83,6 +83,8 @@ type Config struct {
 	Backup         Backup         `yaml:"backup"`
 	TransactionLog TransactionLog `yaml:"transaction_log"`
 	Logging        Logging        `yaml:"logging"`
+
+	statesEnforcement bool // the file has a value for enforce_pg_hba
 
 	source    *source    // see Edited; nil without a file
 	directory *Directory // see Current
@@ -191,8 +193,8 @@ type Gateway struct {
 }
 
 // TLS is the set of PEM files with which this region, the other regions and operators
-// authenticate each other. They are read again every 10 s. Without them every port
-// answers anyone who can reach it.
+// authenticate each other. They are read again every 10 s. Without them a sidecar starts
+// only if insecure is set.
 type TLS struct {
 	// CA is the file with the certificates of the CAs that issue for this cluster.
 	CA string `yaml:"ca"`
@@ -206,10 +208,13 @@ type TLS struct {
 	// regions that do not support it. Use it only while a running cluster moves to TLS
 	// region by region: until then the ports are as open as without certificates.
 	AllowPlain bool `yaml:"allow_plain"`
+	// Insecure is whether the sidecar runs without certificates. Anyone who can reach its
+	// ports can then read and change everything. It goes without the other settings of this section.
+	Insecure bool `yaml:"insecure"`
 }
 
 // Enabled reports whether the ports require certificates.
-func (t TLS) Enabled() bool { return t != TLS{} }
+func (t TLS) Enabled() bool { return t != TLS{Insecure: t.Insecure} }
 
 // Region is one region of the cluster.
 type Region struct {
@@ -448,6 +453,7 @@ type Logging struct {
 func Default() Config {
 	return Config{
 		ReplicateRoles:    true,
+		EnforcePgHBA:      true,
 		PeerCompression:   CompressionAuto,
 		DurabilityRegions: -1,
 		StallTimeout:      15 * time.Second,

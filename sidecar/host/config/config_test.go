@@ -14,7 +14,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// minimal is the shortest valid file; docs/reference/configuration.md shows it too.
+// minimal is the shortest valid file; docs/reference/configuration.md shows it too, with the certificates that a start needs.
 const minimal = `cluster: demo
 region: r1
 data_dir: /var/lib/quorate
@@ -70,7 +70,7 @@ func TestEverySetting(t *testing.T) {
 			{Name: "d", Peer: "h4:1", Kind: KindVoter, NATSRoute: "h4:2"},
 			{Name: "e", Peer: "h5:1", Kind: KindLearner, NATSRoute: "h5:2"},
 		},
-		ClusterRecord: true, EnforcePgHBA: true, PreferredLeader: "a", LeaderHandBack: true, DurabilityRegions: 1, RemoteApplyRegions: []string{"a", "e"}, PeerCompression: CompressionOn,
+		ClusterRecord: true, statesEnforcement: true, PreferredLeader: "a", LeaderHandBack: true, DurabilityRegions: 1, RemoteApplyRegions: []string{"a", "e"}, PeerCompression: CompressionOn,
 		StallTimeout: time.Minute,
 		Gateway:      Gateway{SessionsMax: 300, SessionsPerAddressMax: 20, ProxyProtocolFrom: []string{"10.0.0.9", "fd00::/64"}, ReuseSessions: 30 * time.Second, KeepSessions: KeepOff, FailoverError: FailoverSerialization},
 		Consensus: Consensus{HeartbeatInterval: 50 * time.Millisecond, ElectionTimeoutMin: 700 * time.Millisecond, ElectionRoundTrips: 5, LeaseDuration: 900 * time.Millisecond,
@@ -93,7 +93,7 @@ func TestEverySetting(t *testing.T) {
 			zeros++
 		}
 	}
-	if zeros != 5 { // of log.dir and log.dirs one is given, and of backup.recipients and backup.plain; replicate_roles, capture.streaming and replay.heal are true by default
+	if zeros != 7 { // of log.dir and log.dirs one is given, of backup.recipients and backup.plain, and of tls.cert and tls.insecure; replicate_roles, enforce_pg_hba, capture.streaming and replay.heal are true by default
 		t.Fatalf("%d settings of this test are zero: %+v", zeros, want)
 	}
 	text, err := yaml.Marshal(want)

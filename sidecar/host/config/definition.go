@@ -34,9 +34,10 @@ func (r *Record) Definition() Definition {
 // Encode returns what ParseDefinition reads.
 func (d Definition) Encode() []byte { return marshal(d) }
 
-// ParseDefinition reads a definition. What it leaves out has its default.
+// ParseDefinition reads a definition. What it leaves out has its default, except that enforce_pg_hba is then nil.
 func ParseDefinition(file string, text []byte) (Definition, error) {
 	d := Definition{Settings: new(Default()).Shared()}
+	d.Settings.EnforcePgHBA = nil
 	if err := decodeInto(file, text, &d); err != nil {
 		return Definition{}, err
 	}
@@ -59,9 +60,11 @@ type Setting struct {
 // List returns all settings.
 func (s Settings) List() (all []Setting) {
 	s.each(func(key string, v reflect.Value) {
-		text := fmt.Sprint(v.Interface())
+		var text string
 		if list, ok := v.Interface().([]string); ok {
 			text = strings.Join(list, ",")
+		} else if v = reflect.Indirect(v); v.IsValid() {
+			text = fmt.Sprint(v.Interface())
 		}
 		all = append(all, Setting{key, text})
 	})
@@ -103,7 +106,7 @@ func (s *Settings) Set(assignment string) error {
 		return nil
 	}
 	d := newDecoder("")
-	if d.scalar(&yaml.Node{Kind: yaml.ScalarNode, Value: text}, key, fields[at]); len(d.faults) > 0 {
+	if d.value(&yaml.Node{Kind: yaml.ScalarNode, Value: text}, key, fields[at]); len(d.faults) > 0 {
 		return errors.New(key + ": " + d.faults[0].Text)
 	}
 	return nil
@@ -178,10 +181,10 @@ func (c *Config) Overridden() []Difference {
 	})
 }
 
-// Inherited returns, as YAML, the settings outside the record that a new region takes over from
-// this one. It is empty if they have their defaults.
+// Inherited returns, as YAML, the settings that a new region's file takes over from this one: enforce_pg_hba,
+// and those outside the record that do not have their defaults.
 func (c *Config) Inherited() []byte {
-	settings := map[string]any{}
+	settings := map[string]any{enforcementKey: c.Current().EnforcePgHBA}
 	if !c.ReplicateRoles {
 		settings["replicate_roles"] = false
 	}
@@ -197,9 +200,6 @@ func (c *Config) Inherited() []byte {
 	if backup := c.Backup; backup.Enabled() {
 		backup.IdentityFile = "" // the private key is only where it is needed
 		settings["backup"] = backup
-	}
-	if len(settings) == 0 {
-		return nil
 	}
 	return marshal(settings)
 }

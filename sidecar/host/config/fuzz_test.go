@@ -22,6 +22,7 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		c.statesEnforcement = true // every key is written
 		if back, err := Parse("g", again); err != nil || !reflect.DeepEqual(back, c) {
 			t.Fatalf("got %+v, %v; want %+v", back, err, c)
 		}

@@ -68,6 +68,7 @@ func Parse(file string, text []byte) (Config, error) {
 		d.validate(c)
 	}
 	c.fill()
+	c.statesEnforcement = d.given[enforcementKey]
 	if len(d.faults) > 0 {
 		slices.SortStableFunc(d.faults, func(a, b *Fault) int { return a.Line - b.Line })
 		errs := make([]error, len(d.faults))
@@ -97,12 +98,13 @@ func yamlFault(file string, err error) error {
 type decoder struct {
 	file    string
 	lines   map[string]int
+	given   map[string]bool // keys that have a value
 	refused map[string]bool // keys whose value could not be read, and was reported
 	faults  []*Fault
 }
 
 func newDecoder(file string) *decoder {
-	return &decoder{file: file, lines: map[string]int{}, refused: map[string]bool{}}
+	return &decoder{file: file, lines: map[string]int{}, given: map[string]bool{}, refused: map[string]bool{}}
 }
 
 func (d *decoder) fault(line int, key, format string, args ...any) {
@@ -122,6 +124,7 @@ func (d *decoder) value(n *yaml.Node, key string, v reflect.Value) {
 	if n.Tag == "!!null" { // "key:" with nothing after it leaves the default
 		return
 	}
+	d.given[key] = true
 	switch v.Kind() {
 	case reflect.Pointer: // a setting whose default does not come from this package
 		p := reflect.New(v.Type().Elem())

@@ -12,8 +12,9 @@ type source struct {
 }
 
 // Edited reads the file again that c was loaded from, because a mistake there shows only at the sidecar's next start. It returns
-// the keys that now have other values, of those with which a start can fail. The error is the one that a start would print.
-func (c *Config) Edited() (path string, keys []string, err error) {
+// the keys that now have other values, of those with which a start can fail. The error is the one that a start would print,
+// if it gave the file to check.
+func (c *Config) Edited(check func(Config) error) (path string, keys []string, err error) {
 	if c.source == nil {
 		return "", nil, nil
 	}
@@ -22,6 +23,9 @@ func (c *Config) Edited() (path string, keys []string, err error) {
 		return path, nil, nil
 	}
 	now, err := Load(path)
+	if err == nil {
+		err = check(now)
+	}
 	if err != nil {
 		return path, nil, err
 	}

@@ -28,9 +28,12 @@ type Settings struct {
 	LeaderHandBack     bool      `yaml:"leader_hand_back"`
 	DurabilityRegions  int       `yaml:"durability_regions"`
 	RemoteApplyRegions []string  `yaml:"remote_apply_regions,omitempty"`
-	EnforcePgHBA       bool      `yaml:"enforce_pg_hba,omitempty"` // older sidecars cannot read a record that has the key
+	EnforcePgHBA       *bool     `yaml:"enforce_pg_hba,omitempty"` // nil: each region's file decides
 	Consensus          Consensus `yaml:"consensus"`
 }
+
+// Enforces reports whether the settings say that enforce_pg_hba is on.
+func (s Settings) Enforces() bool { return s.EnforcePgHBA != nil && *s.EnforcePgHBA }
 
 // RecordedRegion is a region in the record. Its kind is the one that it should have.
 type RecordedRegion struct {
@@ -66,7 +69,11 @@ type Invitation struct {
 const firstAddressesMax = 64
 
 // NewRecord returns the first record of a cluster with these regions and settings.
+// It leaves enforce_pg_hba to the files if that is off, so that an edit of a file can still turn it on.
 func NewRecord(regions []Region, settings Settings) *Record {
+	if !settings.Enforces() {
+		settings.EnforcePgHBA = nil
+	}
 	r := &Record{Version: 1, Settings: settings}
 	for _, region := range regions {
 		r.Regions = append(r.Regions, RecordedRegion{Name: region.Name, Kind: region.Kind, Peer: region.Peer, NATSRoute: region.NATSRoute})
@@ -152,6 +159,9 @@ func (r *Record) Clone() *Record {
 	c := *r
 	c.Regions, c.FirstAddresses = slices.Clone(r.Regions), slices.Clone(r.FirstAddresses)
 	c.Settings.RemoteApplyRegions = slices.Clone(r.Settings.RemoteApplyRegions)
+	if r.Settings.EnforcePgHBA != nil {
+		c.Settings.EnforcePgHBA = new(r.Settings.Enforces())
+	}
 	for i := range c.Regions {
 		region := &c.Regions[i]
 		region.Replicas = slices.Clone(region.Replicas)
@@ -222,12 +232,15 @@ func (r *Record) Without(lost ...string) *Record {
 // Shared returns the settings that all regions share.
 func (c *Config) Shared() Settings {
 	return Settings{PreferredLeader: c.PreferredLeader, LeaderHandBack: c.LeaderHandBack, DurabilityRegions: c.DurabilityRegions,
-		RemoteApplyRegions: c.RemoteApplyRegions, EnforcePgHBA: c.EnforcePgHBA, Consensus: c.Consensus}
+		RemoteApplyRegions: c.RemoteApplyRegions, EnforcePgHBA: new(c.EnforcePgHBA), Consensus: c.Consensus}
 }
 
 func (c *Config) setShared(s Settings) {
 	c.PreferredLeader, c.LeaderHandBack, c.DurabilityRegions = s.PreferredLeader, s.LeaderHandBack, s.DurabilityRegions
-	c.RemoteApplyRegions, c.EnforcePgHBA, c.Consensus = s.RemoteApplyRegions, s.EnforcePgHBA, s.Consensus
+	c.RemoteApplyRegions, c.Consensus = s.RemoteApplyRegions, s.Consensus
+	if s.EnforcePgHBA != nil {
+		c.EnforcePgHBA = *s.EnforcePgHBA
+	}
 }
 
 // CheckRecord returns all faults that a file would have with the regions and settings of a record.

@@ -82,7 +82,7 @@ In a cluster with a [record](../guides/members.md), as ` + "`quorate init`" + ` 
 The minimum:
 
 ` + "```yaml" + `
-` + minimal + "```\n")
+` + minimal + "tls: {ca: /etc/quorate/ca.crt, cert: /etc/quorate/r1.crt, key: /etc/quorate/r1.key}\n```\n")
 	section(&b, comments, "", "Config", reflect.ValueOf(Default()))
 	return b.String()
 }

@@ -351,6 +351,10 @@ func (d *decoder) tls(t TLS) {
 	if !t.Enabled() {
 		return
 	}
+	if t.Insecure {
+		d.report("tls.insecure", "given together with other settings of tls; leave it out to use certificates, or leave those out")
+		return
+	}
 	d.absolute("tls.ca", t.CA)
 	d.absolute("tls.cert", t.Cert)
 	d.absolute("tls.key", t.Key)
@@ -448,9 +452,9 @@ func between[T ~int | ~int64](d *decoder, key string, v, low, high T) {
 func (c Config) OpenPorts() string {
 	switch {
 	case !c.TLS.Enabled():
-		return "tls: missing: anyone who can reach " + c.Listen.Peer + " or " + c.Listen.Admin + " can read and change everything; use a private network, or configure certificates (docs/guides/security.md)"
+		return "tls.insecure: anyone who can reach " + c.Listen.Peer + " or " + c.Listen.Admin + " can read and change everything; use a private network, or configure certificates (docs/guides/security.md)"
 	case c.TLS.AllowPlain:
-		return "tls.allow_plain: the ports also answer without a certificate; remove the setting once every region has a section tls"
+		return "tls.allow_plain: the ports also answer without a certificate; remove the setting once every region has a certificate"
 	}
 	return ""
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"quorate/sidecar/cluster"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/host/credentials"
 	"quorate/sidecar/status/diagnosis"
@@ -12,7 +13,7 @@ import (
 // nextStart finds what would keep the sidecar from starting again. It runs on what it has read at its start, so it does not notice.
 func (e *examination) nextStart(cfg *config.Config) {
 	const check = "next_start"
-	switch path, keys, err := cfg.Edited(); {
+	switch path, keys, err := cfg.Edited(func(file config.Config) error { return cluster.RequireStated(file, cfg.Record()) }); {
 	case err != nil:
 		e.add(diagnosis.SeverityWarning, check, "the sidecar cannot start again: "+strings.ReplaceAll(err.Error(), "\n", "; "), "sudoedit /etc/quorate/region.yaml")
 	case len(keys) > 0:

@@ -38,6 +38,7 @@ var (
 	Machine                = define("machine_mismatch", Note, inTable)
 	NoSuccessor            = define("no_successor", Note, inTable)
 	ServerAtRisk           = define("server_at_risk", Note, "#the-server-is-not-fit")
+	HBANotEnforced         = define("pg_hba_not_enforced", Note, inTable)
 	CommitsBlocked         = define("commits_blocked", Note, inTable)
 	Waiting                = define("waiting", Note, inTable)
 	CopyBlocked            = define("copy_blocked", Note, "#repairing-or-seeding")

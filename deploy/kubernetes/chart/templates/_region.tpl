@@ -36,11 +36,6 @@ quorate.region is what every template begins with: the values with this region's
 {{- /* helm upgrade --reuse-values brings the defaults of the earlier chart, which may lack these. */ -}}
 {{- $_ = set $r "antiAffinity" ($r.antiAffinity | default "preferred") -}}
 {{- $_ = set $r "awaitSeconds" ($r.awaitSeconds | default 240) -}}
-{{- /* A first installation enforces pg_hba.conf. An upgrade keeps what the region had, so that it locks nobody out. */ -}}
-{{- $installed := lookup "v1" "ConfigMap" .Release.Namespace "quorate" | dig "data" "region.yaml" "" | fromYaml -}}
-{{- if and (not (hasKey ($r.config | default dict) "enforce_pg_hba")) (or .Release.IsInstall $installed.enforce_pg_hba) -}}
-  {{- $_ = set $r "config" (set ($r.config | default dict) "enforce_pg_hba" true) -}}
-{{- end -}}
 {{- toJson $r -}}
 {{- end -}}
 
@@ -72,6 +67,9 @@ quorate.region is what every template begins with: the values with this region's
 {{- $member := index . 1 -}}
 {{- $certificates := index . 2 -}}
 {{- $file := deepCopy ($r.config | default dict) -}}
+{{- if kindIs "invalid" $file.enforce_pg_hba -}}
+  {{- $_ := set $file "enforce_pg_hba" true -}}
+{{- end -}}
 {{- if kindIs "bool" $file.peer_compression -}}{{/* Helm reads on and off as booleans. */}}
   {{- $_ := set $file "peer_compression" (ternary "on" "off" $file.peer_compression) -}}
 {{- end -}}
@@ -89,6 +87,8 @@ quorate.region is what every template begins with: the values with this region's
   {{- $tls := dict "ca" (print $certificates "/ca.crt") "cert" (print $certificates "/tls.crt") "key" (print $certificates "/tls.key") -}}
   {{- if $r.tls.allowPlain }}{{ $_ := set $tls "allow_plain" true }}{{ end -}}
   {{- $_ := set $file "tls" $tls -}}
+{{- else -}}
+  {{- $_ := set $file "tls" (dict "insecure" true) -}}
 {{- end -}}
 {{- merge $file (dict "cluster" $r.cluster "region" $member.name "data_dir" "/var/lib/quorate/data" "listen" $listen "regions" $r.members) | toYaml -}}
 {{- end -}}

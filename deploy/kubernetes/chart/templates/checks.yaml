@@ -99,6 +99,9 @@
       {{- fail (printf "%s: this namespace runs %v, which cannot become %s; check --kube-context and --namespace" $key (get $running $key) (get $r $key)) -}}
     {{- end -}}
   {{- end -}}
+  {{- if and (ne (toString $running.enforce_pg_hba) "true") (kindIs "invalid" $config.enforce_pg_hba) -}}
+    {{- fail "config.enforce_pg_hba: missing, and this region has it off, so that a role's password is enough from any address. Set it to true if pg_hba.conf admits your applications, as that of the image does, or to false to go on as before; see docs/guides/security.md" -}}
+  {{- end -}}
 {{- end -}}
 {{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace "quorate" -}}
 {{- /* While the StatefulSet is being made again, its pod tells what runs. */ -}}
