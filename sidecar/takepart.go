@@ -30,7 +30,6 @@ func (p *process) takePart(ctx context.Context, id cluster.Identity) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", cluster.IdentityFile, err)
 	}
-	p.directory.TakeDefaults(&id)
 	if err := p.directory.Take(id.ClusterID, first); err != nil {
 		return err
 	}

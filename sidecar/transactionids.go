@@ -7,7 +7,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/replication/catalog"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/sidecar/region/xidfloor"
@@ -51,12 +50,6 @@ func (p *parts) Leads() bool {
 // Interrupted implements xidfloor.Member.
 func (p *parts) Interrupted() bool {
 	return slices.ContainsFunc(p.region.Shards().All(), (*shard.Shard).Interrupted)
-}
-
-// Upgrading implements xidfloor.Member.
-func (p *parts) Upgrading() bool {
-	level := p.RegionStatus().LogLevel
-	return level != 0 && level < catalog.LevelSameServer
 }
 
 // transactionIDs returns the keeper for the shards; nil in a witness.

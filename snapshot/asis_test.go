@@ -6,10 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/jackc/pgx/v5"
-
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/pgsession"
 )
 
 // judged is a database with rows that the server would refuse, or change, if a client
@@ -192,33 +189,6 @@ func TestRowsAreTakenAsTheyAre(t *testing.T) {
 	if unused := one[string](t, got, "SELECT coalesce(string_agg(i::text || ' ' || pg_get_indexdef(i.indexrelid), '; '), '') FROM pg_index i WHERE NOT (indisvalid AND indisready AND indislive)"); unused != "" {
 		t.Errorf("indexes are not in use: %s", unused)
 	}
-}
-
-// TestImageOfTheFirstLevel loads an image as a source of the first released version
-// sends it. Destinations of that version receive the same.
-func TestImageOfTheFirstLevel(t *testing.T) {
-	src, dst := servers(t)
-	db := newDatabase(t, src, "s")
-	conn := postgrestest.Connect(t, src, db)
-	postgrestest.Exec(t, conn, "CREATE TABLE a (id int PRIMARY KEY, twice int GENERATED ALWAYS AS (id * 2) STORED, book text CHECK (book <> ''))",
-		"INSERT INTO a (id, book) VALUES (1, 'x'), (2, 'y')", "CREATE MATERIALIZED VIEW m AS SELECT sum(twice) AS s FROM a", "CREATE EXTENSION hstore")
-	cfg := loadConfig(t, serve(t, &exporter{connString: src.DSN(db)}, 1<<20), dst.DSN(newWritable(t, dst, "d")))
-	cfg.level = 0
-	var offered Manifest
-	cfg.Create = func(_ context.Context, m Manifest) error { offered = m; return nil }
-	m, err := load(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(offered.Tables) != 1 || m.Rows != 2 {
-		t.Errorf("tables %v, %d rows; a view among them is nothing that the first version can load", offered.Tables, m.Rows)
-	}
-	got, err := pgx.Connect(t.Context(), cfg.ConnString)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer pgsession.Close(got)
-	compare(t, hashes(t, conn), hashes(t, got))
 }
 
 // TestPlantedFunctionsAreNotCalled: the source resolves names as the application's

@@ -16,7 +16,7 @@ func TestInstalledSource(t *testing.T) {
 	db := newDatabase(t, src, "s")
 	conn := postgrestest.Connect(t, src, db)
 	postgrestest.Exec(t, conn, `CREATE TABLE before (id serial PRIMARY KEY)`, `INSERT INTO before DEFAULT VALUES`)
-	options := catalog.Options{ClusterID: "c1", Region: "r1"}
+	options := catalog.Options{ClusterID: "c1", Region: "r1", Level: catalog.LevelMax}
 	if err := catalog.Install(t.Context(), conn, options); err != nil {
 		t.Fatal(err)
 	}

@@ -40,7 +40,7 @@
 // and event triggers that call their functions, the publication, subscriptions. The caller
 // installs these afterwards. Nor are tablespaces and the contents of unlogged and
 // foreign tables. Roles and settings come by package globals. Large objects come
-// as two tables, from level 2 of images on.
+// as two tables.
 //
 // An image has the server's further databases too, at the same slot: see further.go. It is void if one of them is
 // dropped or renamed before it was read. Package packed holds the image of one database as a stream of bytes.

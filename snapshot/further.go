@@ -6,8 +6,6 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"quorate/replication/entry"
 	"quorate/replication/pgsession"
@@ -16,10 +14,6 @@ import (
 
 // An image has all replicated databases of a server at one slot. Each further database is an image of its own, with its
 // own number and manifest, which lasts no longer than that of the first database.
-
-// levelDatabases is the level of images that have further databases. All others keep the level before it, which
-// earlier versions load.
-const levelDatabases = 3
 
 // FurtherDatabase names a further database, as it is called at the image's slot.
 type FurtherDatabase struct {
@@ -34,9 +28,6 @@ type Further struct {
 	// Release, if set, ends this snapshot before Exported.Release does. It may be called again.
 	Release func()
 }
-
-// errUnknowing refuses a receiver that would take the first database for everything.
-var errUnknowing = status.Error(codes.FailedPrecondition, "the cluster has several databases, which the region that asks cannot load: upgrade its sidecar")
 
 // in returns the snapshot of a further database as one that stands alone.
 func (e *Exported) in(f Further) *Exported {
@@ -63,7 +54,7 @@ func (s *Server) prepareFurther(ctx context.Context, first *image) error {
 		s.last++
 		id := s.last
 		s.mu.Unlock()
-		img := s.newImage(ctx, id, first.manifest.Level, first.exported.in(f), first.protected)
+		img := s.newImage(ctx, id, first.exported.in(f), first.protected)
 		img.database = f.Name
 		first.further = append(first.further, img)
 		if err := s.prepare(ctx, img); err != nil {

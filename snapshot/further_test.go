@@ -73,10 +73,6 @@ func TestFurtherDatabases(t *testing.T) {
 		if _, err := Load(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "several databases") {
 			t.Errorf("without LoadConfig.Further: %v", err)
 		}
-		cfg.level = levelLargeObjects
-		if _, err := load(t.Context(), cfg); status.Code(err) != codes.FailedPrecondition {
-			t.Errorf("of an earlier level: %v", err)
-		}
 	})
 	t.Run("the first database alone is not confirmed", func(t *testing.T) {
 		client := snapshotpb.NewSnapshotClient(loadConfig(t, serve(t, source, 0), "").Client)

@@ -17,7 +17,6 @@ import (
 // ignored too, and built when the rows are complete.
 type judgement struct {
 	conn      *pgx.Conn
-	level     uint32   // of the image
 	views     []string // materialized views to load, quoted
 	triggers  []eventTrigger
 	generated []column
@@ -100,9 +99,6 @@ func (j *judgement) suspend(ctx context.Context) error {
 		}
 		if err != nil {
 			return fmt.Errorf("suspend NOT NULL: %w", err)
-		}
-		if j.level == 0 {
-			return nil // the image has no generated columns
 		}
 		rows, err = tx.Query(ctx, `UPDATE pg_attribute SET attgenerated = '' WHERE attgenerated = 's' AND attrelid >= 16384 RETURNING attrelid, attnum`)
 		if err == nil {

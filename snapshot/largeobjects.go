@@ -7,16 +7,12 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"quorate/snapshot/snapshotpb"
 )
 
-// levelLargeObjects is the level of images from which on they have large objects, as two tables
-// of pg_catalog. Their pages are copied as they are. Their owners and privileges go by the names
-// of roles, which have other oids at the destination.
-const levelLargeObjects = 2
+// An image has large objects as two tables of pg_catalog. Their pages are copied as they are. Their owners and privileges go by
+// the names of roles, which have other oids at the destination.
 
 const largeObjectMetadata = "pg_largeobject_metadata"
 
@@ -31,8 +27,6 @@ func (s *survey) largeObjects(ctx context.Context) ([]partQuery, error) {
 		return nil, fmt.Errorf("count large objects: %w", err)
 	case objects == 0:
 		return nil, nil
-	case s.m.Level < levelLargeObjects:
-		return nil, status.Errorf(codes.FailedPrecondition, "the database has %d large objects, which the region to be seeded cannot load: upgrade its sidecar", objects)
 	}
 	s.m.Parts = append(s.m.Parts, &snapshotpb.Part{Table: uint32(len(s.m.Tables))})
 	s.m.Tables = append(s.m.Tables, &snapshotpb.Table{Name: &snapshotpb.Name{Schema: "pg_catalog", Name: largeObjectMetadata}, RowsEstimate: objects, Text: true})

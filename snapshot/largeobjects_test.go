@@ -1,7 +1,6 @@
 package snapshot
 
 import (
-	"strings"
 	"testing"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
@@ -25,11 +24,5 @@ func TestLargeObjects(t *testing.T) {
 		  WHERE b.datname = current_database() AND d.classid = 'pg_largeobject'::regclass AND d.objid = m.oid)), E'\n' ORDER BY m.oid) FROM pg_largeobject_metadata m`
 	if want, got := one[string](t, conn, all), one[string](t, postgrestest.Connect(t, dst, into), all); got != want {
 		t.Errorf("loaded\n%s\nwant\n%s", got, want)
-	}
-
-	released := loadConfig(t, address, dst.DSN(newWritable(t, dst, "d")))
-	released.level = 1
-	if _, err := load(t.Context(), released); err == nil || !strings.Contains(err.Error(), "upgrade its sidecar") {
-		t.Errorf("a destination that knows no large objects: %v", err)
 	}
 }

@@ -76,8 +76,6 @@ type LoadConfig struct {
 	// must be quick.
 	Progress func(Progress)
 	Logger   *slog.Logger
-
-	level uint32 // requested level of the image; tests request an old one
 }
 
 // manifestBytesMax is enough for some hundred thousand tables.
@@ -101,6 +99,7 @@ type Manifest struct {
 	Shards           []byte // the same
 	Earlier          []byte // the same
 	Incarnation      uint64 // of the source's database
+	LogLevel         int    // of the source's database at Slot; 0 in an image of release 0.9 or earlier
 	ClusterID        string
 	ServerVersionNum uint32            // of the source
 	Database         Database          // properties of the source's database
@@ -146,11 +145,6 @@ func (c *LoadConfig) setDefaults() error {
 // Load fetches an image, and loads it into the empty database of cfg. After an error
 // drop that database.
 func Load(ctx context.Context, cfg LoadConfig) (Manifest, error) {
-	cfg.level = level
-	return load(ctx, cfg)
-}
-
-func load(ctx context.Context, cfg LoadConfig) (Manifest, error) {
 	if err := cfg.setDefaults(); err != nil {
 		return Manifest{}, fmt.Errorf("load a snapshot: %w", err)
 	}
@@ -159,7 +153,7 @@ func load(ctx context.Context, cfg LoadConfig) (Manifest, error) {
 	client := snapshotpb.NewSnapshotClient(cfg.Client)
 	imageCtx, release := context.WithCancel(ctx)
 	defer release()
-	stream, err := client.Open(imageCtx, &snapshotpb.OpenRequest{ClusterId: cfg.ClusterID, Protocol: protocol, Level: cfg.level, Receiver: cfg.Receiver}, grpc.MaxCallRecvMsgSize(manifestBytesMax))
+	stream, err := client.Open(imageCtx, &snapshotpb.OpenRequest{ClusterId: cfg.ClusterID, Protocol: protocol, Level: level, Receiver: cfg.Receiver}, grpc.MaxCallRecvMsgSize(manifestBytesMax))
 	if err != nil {
 		return Manifest{}, fmt.Errorf("open a snapshot: %w", err)
 	}
@@ -313,7 +307,7 @@ func (l *loader) begin(ctx context.Context) (err error) {
 	if l.conn, err = l.connect(ctx); err != nil {
 		return err
 	}
-	l.judge = &judgement{conn: l.conn, level: l.m.Level, views: []string{}}
+	l.judge = &judgement{conn: l.conn, views: []string{}}
 	for _, t := range l.m.Tables {
 		if t.MaterializedView {
 			l.judge.views = append(l.judge.views, quoted(t.Name))
@@ -444,10 +438,7 @@ func (l *loader) content(ctx context.Context, conn *pgx.Conn, judge *judgement) 
 }
 
 func (l *loader) indexes(ctx context.Context, conn *pgx.Conn, judge *judgement) error {
-	if err := l.buildIndexes(ctx, conn, judge); err != nil {
-		return err
-	}
-	return l.refreshViews(ctx, conn)
+	return l.buildIndexes(ctx, conn, judge)
 }
 
 func (l *loader) finish(ctx context.Context, conn *pgx.Conn, judge *judgement) error {
@@ -493,7 +484,7 @@ func (l *loader) report(change func(*Progress)) {
 }
 
 func (l *loader) result() Manifest {
-	out := Manifest{Slot: l.m.Slot, Base: l.m.Base, Shards: l.m.Shards, Earlier: l.m.Earlier, Incarnation: l.m.Incarnation, ClusterID: l.m.ClusterId, ServerVersionNum: l.m.ServerVersionNum, Database: databaseOf(l.m), Globals: l.globals, Further: furtherOf(l.m.Further), Notes: l.notes}
+	out := Manifest{Slot: l.m.Slot, Base: l.m.Base, Shards: l.m.Shards, Earlier: l.m.Earlier, Incarnation: l.m.Incarnation, LogLevel: int(l.m.LogLevel), ClusterID: l.m.ClusterId, ServerVersionNum: l.m.ServerVersionNum, Database: databaseOf(l.m), Globals: l.globals, Further: furtherOf(l.m.Further), Notes: l.notes}
 	for i, t := range l.m.Tables {
 		n := l.rows[i].Load()
 		out.Tables = append(out.Tables, Table{Schema: t.Name.Schema, Name: t.Name.Name, Rows: n})
@@ -684,35 +675,6 @@ func (l *loader) setSequences(ctx context.Context, conn *pgx.Conn) error {
 		if _, err := conn.Exec(ctx, "SELECT setval($1::text::regclass, $2::int8, $3::bool)", quoted(s.Name), s.LastValue, s.IsCalled); err != nil {
 			return fmt.Errorf("set sequence %s: %w", quoted(s.Name), err)
 		}
-	}
-	return nil
-}
-
-// refreshViews fills materialized views. A view that reads another one must wait for
-// it, so passes are repeated as long as one more view was filled.
-func (l *loader) refreshViews(ctx context.Context, conn *pgx.Conn) error {
-	left := l.m.MaterializedViews
-	for len(left) > 0 {
-		var waiting []*snapshotpb.Name
-		var last error
-		for _, v := range left {
-			err := l.cfg.IndexMemory.Run(ctx, conn, func() error {
-				_, err := conn.Exec(ctx, "REFRESH MATERIALIZED VIEW "+quoted(v))
-				return err
-			})
-			var pg *pgconn.PgError
-			if errors.As(err, &pg) && pg.Code == "55000" { // it reads one that is not filled yet
-				waiting, last = append(waiting, v), fmt.Errorf("fill materialized view %s: %w", quoted(v), err)
-				continue
-			}
-			if err != nil {
-				return fmt.Errorf("fill materialized view %s: %w", quoted(v), err)
-			}
-		}
-		if len(waiting) == len(left) {
-			return last
-		}
-		left = waiting
 	}
 	return nil
 }

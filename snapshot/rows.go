@@ -56,9 +56,6 @@ func (s *Server) Rows(stream grpc.BidiStreamingServer[snapshotpb.RowsRequest, sn
 		return statusOf(fmt.Errorf("hold the database at a slot: %w", err))
 	}
 	defer exported.Release()
-	if len(exported.Further) > 0 && !first.KnowsDatabases {
-		return errUnknowing
-	}
 	in := &rowSessions{}
 	defer in.close()
 	if err := in.enter(ctx, exported, 0); err != nil {

@@ -14,7 +14,7 @@ import (
 // one part after the other. The image is valid only if ReadAll returns nil. The caller releases the snapshot.
 func ReadAll(ctx context.Context, exported *Exported, send func(proto.Message) error) error {
 	s := &Server{cfg: ServerConfig{Publication: "quorate", partPages: 1 << 30}}
-	img := &image{exported: exported, ctx: ctx, manifest: &snapshotpb.Manifest{Protocol: protocol, Level: levelLargeObjects}}
+	img := &image{exported: exported, ctx: ctx, manifest: &snapshotpb.Manifest{Protocol: protocol, Level: level}}
 	defer img.disconnect()
 	if err := s.survey(ctx, img); err != nil {
 		return pgsession.RedactError(err)

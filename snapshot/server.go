@@ -24,7 +24,7 @@ import (
 
 const (
 	protocol = 1
-	level    = levelDatabases // of images: see snapshot.proto
+	level    = 3 // of images: see snapshot.proto
 )
 
 // ServerConfig configures the sending side.
@@ -180,13 +180,7 @@ func (s *Server) serveImage(call context.Context, req *snapshotpb.OpenRequest, s
 		return statusOf(fmt.Errorf("open an image: %w", err))
 	}
 	defer exported.Release()
-	imageLevel := min(req.Level, levelLargeObjects)
-	if len(exported.Further) > 0 {
-		if imageLevel = levelDatabases; req.Level < imageLevel {
-			return errUnknowing
-		}
-	}
-	img := s.newImage(ctx, id, imageLevel, exported, protected)
+	img := s.newImage(ctx, id, exported, protected)
 	img.life, img.manifest.Resumable = life, life.receiver != ""
 	defer func() {
 		cancel()
@@ -218,7 +212,7 @@ func (s *Server) serveImage(call context.Context, req *snapshotpb.OpenRequest, s
 	return err
 }
 
-func (s *Server) newImage(ctx context.Context, id uint64, level uint32, exported *Exported, protected bool) *image {
+func (s *Server) newImage(ctx context.Context, id uint64, exported *Exported, protected bool) *image {
 	return &image{exported: exported, ctx: ctx, protected: protected, manifest: &snapshotpb.Manifest{Protocol: protocol, Level: level, Image: id, ClusterId: s.cfg.ClusterID,
 		Slot: exported.Slot, Base: exported.Base, Shards: exported.Shards, Earlier: exported.Earlier, Incarnation: exported.Incarnation}}
 }

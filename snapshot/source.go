@@ -48,7 +48,7 @@ type Exported struct {
 // snapshot.
 type survey struct {
 	conn *pgx.Conn
-	m    *snapshotpb.Manifest // of the level that the destination can load
+	m    *snapshotpb.Manifest
 	cfg  *ServerConfig
 
 	schemas    []string           // of users' objects, quoted
@@ -60,12 +60,8 @@ type survey struct {
 const userSchema = `n.nspname NOT IN ('information_schema', '` + entry.LocalSchema + `', '` + entry.FenceSchema + `') AND n.nspname NOT LIKE 'pg\_%'`
 
 func (s *survey) run(ctx context.Context) ([]partQuery, error) {
-	steps := []func(context.Context) error{s.database, s.names, s.sequences, s.excluded}
-	if s.m.Level == 0 {
-		steps = append(steps, s.viewsToFill)
-	} else {
-		steps = append(steps, s.searchPaths, s.globals, s.tablesInOrder, s.members, s.givenIdentities, s.undumped, s.unfinished, s.typeNumbers)
-	}
+	steps := []func(context.Context) error{s.database, s.names, s.sequences, s.excluded, s.logLevel,
+		s.searchPaths, s.globals, s.tablesInOrder, s.members, s.givenIdentities, s.undumped, s.unfinished, s.typeNumbers}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
 			return nil, err
@@ -124,19 +120,15 @@ func (s *survey) names(ctx context.Context) error {
 	return nil
 }
 
-// viewsToFill lists the materialized views that the receiver must fill by their
-// queries, because it supports no other way.
-func (s *survey) viewsToFill(ctx context.Context) error {
-	rows, err := s.conn.Query(ctx, `SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-		WHERE c.relkind = 'm' AND c.relispopulated AND `+userSchema+` ORDER BY c.oid`)
-	if err == nil {
-		s.m.MaterializedViews, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (*snapshotpb.Name, error) {
-			var n snapshotpb.Name
-			return &n, row.Scan(&n.Schema, &n.Name)
-		})
+// logLevel reads the log level in the image's snapshot. The receiver replays every later rise, so it needs to ask nobody.
+func (s *survey) logLevel(ctx context.Context) error {
+	var installed bool
+	err := s.conn.QueryRow(ctx, `SELECT to_regclass('quorate.level') IS NOT NULL`).Scan(&installed)
+	if err == nil && installed {
+		err = s.conn.QueryRow(ctx, `SELECT level FROM quorate.level`).Scan(&s.m.LogLevel)
 	}
 	if err != nil {
-		return fmt.Errorf("list materialized views: %w", err)
+		return fmt.Errorf("read the log level: %w", err)
 	}
 	return nil
 }

@@ -31,10 +31,8 @@ func (s *survey) tables(ctx context.Context) ([]partQuery, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.m.Level > 0 {
-		if err := s.forms(ctx, shapes); err != nil {
-			return nil, err
-		}
+	if err := s.forms(ctx, shapes); err != nil {
+		return nil, err
 	}
 	var queries []partQuery
 	var empty []*snapshotpb.Name
@@ -66,27 +64,23 @@ func (s *survey) add(sh tableShape) (queries []partQuery) {
 	return queries
 }
 
-// usedOrigins is true of entry.OriginTable once it has had a row. Until then a region may run a version that lacks it.
+// usedOrigins is true of entry.OriginTable once it has had a row.
 const usedOrigins = `n.nspname = '` + entry.LocalSchema + `' AND c.relname = '` + entry.OriginTable + `' AND pg_relation_size(c.oid) > 0`
 
 // shapes lists everything with rows to copy. What was altered last comes first, so that a table
 // which is emptied or refreshed again and again is read before the next time. A negative age is that of a long frozen row.
 func (s *survey) shapes(ctx context.Context) ([]tableShape, error) {
-	kinds, generated := []string{"r"}, []string{""}
-	if s.m.Level > 0 {
-		kinds, generated = []string{"r", "m"}, []string{"", "s"}
-	}
 	rows, err := s.conn.Query(ctx, `
 		SELECT c.oid, n.nspname::text, c.relname::text, greatest(c.reltuples, 0)::int8, pg_table_size(c.oid), pg_relation_size(c.oid) / current_setting('block_size')::int,
 		       EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e'), c.relkind = 'm',
-		       c.relkind = 'm' OR EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attgenerated = 's' AND a.attgenerated::text = ANY ($2)),
+		       c.relkind = 'm' OR EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attgenerated = 's'),
 		       pg_get_userbyid(c.relowner)::text, NOT (SELECT r.rolsuper FROM pg_authid r WHERE r.oid = c.relowner),
 		       EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND (indexprs IS NOT NULL OR indpred IS NOT NULL))
 		       OR EXISTS (SELECT FROM pg_statistic_ext WHERE stxrelid = c.oid AND stxexprs IS NOT NULL),
-		       ARRAY (SELECT a.attname::text FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated::text = ANY ($2) ORDER BY a.attnum),
-		       ARRAY (SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated::text = ANY ($2) ORDER BY a.attnum)
+		       ARRAY (SELECT a.attname::text FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated <> 'v' ORDER BY a.attnum),
+		       ARRAY (SELECT a.atttypid FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated <> 'v' ORDER BY a.attnum)
 		  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-		 WHERE c.relkind::text = ANY ($1) AND c.relispopulated AND c.relpersistence = 'p' AND (`+userSchema+` OR `+usedOrigins+`) ORDER BY age(c.xmin) < 0, age(c.xmin), c.oid`, kinds, generated)
+		 WHERE c.relkind IN ('r', 'm') AND c.relispopulated AND c.relpersistence = 'p' AND (`+userSchema+` OR `+usedOrigins+`) ORDER BY age(c.xmin) < 0, age(c.xmin), c.oid`)
 	if err != nil {
 		return nil, fmt.Errorf("list tables: %w", err)
 	}

@@ -33,5 +33,5 @@ func TrySchema(ctx context.Context, source string, cfg LoadConfig) error {
 		return err
 	}
 	defer pgsession.Close(conn)
-	return l.schema(ctx, conn, &judgement{conn: conn, level: level})
+	return l.schema(ctx, conn, &judgement{conn: conn})
 }

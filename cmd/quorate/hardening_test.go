@@ -22,7 +22,7 @@ func TestAdvisedRevokeClosesLargeObjects(t *testing.T) {
 		t.Fatalf("the advice is %q", &before)
 	}
 	postgrestest.Exec(t, own, revoke)
-	if err := catalog.Install(t.Context(), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+	if err := catalog.Install(t.Context(), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	var closed int

@@ -139,7 +139,7 @@ func TestInstallAndUninstall(t *testing.T) {
 	step("check", "warning: tls.insecure")
 	step("check", "schema quorate: not installed")
 	step("install", "nothing is installed yet")
-	if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "0000000000000001", Region: "r1"}); err != nil {
+	if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "0000000000000001", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	step("install", "schema quorate: version ")
@@ -175,7 +175,7 @@ func TestInstallAndUninstall(t *testing.T) {
 	step("uninstall", "uninstalled from database app")
 	step("uninstall", "uninstalled from database app")
 	postgrestest.Exec(t, conn, "CREATE TABLE t (id int)")
-	if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "0000000000000001", Region: "r1"}); err != nil {
+	if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "0000000000000001", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	step("check", "region r1's: the region cannot join with it, because it is not empty")

@@ -37,9 +37,6 @@ type Config struct {
 	// Authentic reports whether a DDL message was written by the database's event
 	// trigger. Messages that a user wrote are dropped. Nil accepts all.
 	Authentic func(xid uint64, content []byte) bool
-	// TagsAllowed reports whether every region can read an entry with a tag. Until then, messages with
-	// entry.TagPrefix are a user's, and are dropped. Nil accepts all.
-	TagsAllowed func() bool
 	// Unawaited is called within a transaction whose COMMIT does not wait for the stream,
 	// because a gateway waits instead; nil: nobody wants to know.
 	Unawaited func()

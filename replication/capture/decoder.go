@@ -39,7 +39,6 @@ type decoder struct {
 	proposed         entry.LSN         // the end of the last commit passed to Handler.Entry
 	proposals        uint64            // the number of such commits
 	authentic        func(xid uint64, content []byte) bool
-	tagsAllowed      func() bool // nil: they are
 	unawaited        func()
 	oneLog           func(schema, other string) bool
 	torn             func(b Begin, other string)
@@ -312,7 +311,7 @@ func (d *decoder) onLogicalMessage(ctx context.Context, m []byte) error {
 		return nil
 	}
 	if string(lm.Prefix) == entry.TagPrefix {
-		if tag, ok := entry.ParseTag(string(lm.Content)); ok && d.mayTag() {
+		if tag, ok := entry.ParseTag(string(lm.Content)); ok {
 			d.tx.tag = cmp.Or(d.tx.tag, tag)
 		}
 		return nil

@@ -79,7 +79,7 @@ func TestMessagesOfApplications(t *testing.T) {
 	}
 	postgrestest.Exec(t, own, "CREATE ROLE plain", "CREATE SCHEMA eu", "CREATE TABLE t (id int)", "CREATE TABLE eu.t (id int)",
 		"GRANT USAGE ON SCHEMA eu TO plain", "GRANT ALL ON t, eu.t TO plain")
-	must(catalog.Install(ctx, own, catalog.Options{ClusterID: "c", Region: "r1"}))
+	must(catalog.Install(ctx, own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}))
 	must(catalog.OpenFence(ctx, own, "main", 1, 1))
 	postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('probe', 'pgoutput')")
 	postgrestest.Exec(t, client, "SET ROLE plain")
@@ -102,8 +102,6 @@ func TestMessagesOfApplications(t *testing.T) {
 		}
 	}
 	const row, euRow = "INSERT INTO t VALUES (1);", "INSERT INTO eu.t VALUES (1);"
-	step(emit("'early'")+row, "public: row")
-	postgrestest.Exec(t, own, "UPDATE quorate.level SET level = 6")
 	step(emit("'alone'"), ": outbox=alone")
 	step(emit("'first'")+row+emit("'last'::bytea"), ": outbox=first row outbox=last")
 	step("BEGIN; SAVEPOINT s;"+emit("'undone'")+"ROLLBACK TO s;"+emit("'kept'")+"COMMIT", ": outbox=kept")

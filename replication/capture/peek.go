@@ -28,7 +28,7 @@ func Peek(ctx context.Context, conn *pgx.Conn, cfg Config, foreign func(schema s
 		return fmt.Errorf("peek: %w", err)
 	}
 	d := newDecoder(cfg.Handler, cfg.FragmentBytesMax, newest, 0)
-	d.authentic, d.tagsAllowed, d.foreign = cfg.Authentic, cfg.TagsAllowed, foreign
+	d.authentic, d.foreign = cfg.Authentic, foreign
 	err = pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
 		settings := sqltext.TextFormSettings()
 		settings["lc_messages"] = "C" // see TooLarge

@@ -117,7 +117,6 @@ func start(ctx context.Context, conn *pgconn.PgConn, sock *socket, cfg Config) (
 		decoder.attempts = &lane.merger.attempts
 	}
 	decoder.authentic, decoder.unawaited, decoder.oneLog, decoder.torn = cfg.Authentic, cfg.Unawaited, cfg.OneLog, cfg.Torn
-	decoder.tagsAllowed = cfg.TagsAllowed
 	decoder.holdups.report = cfg.HeldUp
 	decoder.blocks.pieces, decoder.blocks.inspector = cfg.Pieces, &inspector{session: cfg.Session}
 	return &Stream{

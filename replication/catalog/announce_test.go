@@ -131,7 +131,7 @@ func TestEarlierAnnounceTriggersGo(t *testing.T) {
 	if _, err := own.Exec(ctx(t), "INSERT INTO t VALUES (1)"); err == nil {
 		t.Fatal("the trigger is not called")
 	}
-	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	postgrestest.Exec(t, own, "INSERT INTO t VALUES (1)")

@@ -30,7 +30,7 @@ func TestApproach(t *testing.T) {
 	approach(0)
 
 	install := func() error {
-		return catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"})
+		return catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax})
 	}
 	postgrestest.Exec(t, own, "SET lock_timeout = '100ms'")
 	postgrestest.Exec(t, long, "BEGIN", "INSERT INTO idle VALUES (3)")

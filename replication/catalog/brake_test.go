@@ -15,9 +15,6 @@ import (
 func TestBrake(t *testing.T) {
 	t.Parallel()
 	s, own := installed(t)
-	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelMax); err != nil {
-		t.Fatal(err)
-	}
 	open(t, own, 1)
 	app := postgrestest.Connect(t, s, "postgres")
 	postgrestest.Exec(t, app, "CREATE ROLE app", "GRANT CREATE ON SCHEMA public TO app", "SET ROLE app", "CREATE TABLE early (id int)", "CREATE UNLOGGED TABLE cache (id int)")

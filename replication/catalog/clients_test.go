@@ -18,7 +18,7 @@ func TestClients(t *testing.T) {
 	postgrestest.Exec(t, postgrestest.Connect(t, s, "postgres"), "CREATE ROLE clerk LOGIN", "CREATE ROLE other LOGIN",
 		"CREATE ROLE watcher LOGIN IN ROLE pg_read_all_stats, pg_read_all_settings, pg_read_all_data")
 	own := sidecar(t, s)
-	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	keys, err := catalog.ReadKeys(ctx(t), own)

@@ -37,7 +37,7 @@ func TestWaitingCommits(t *testing.T) {
 	follower := region(t, two, "app")
 	postgrestest.Exec(t, follower, "SELECT pg_replication_origin_create('here'), set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('here')")
 	c := catalog.Committed{Exporter: sidecarTo(t, one, "app"), Importer: own}
-	postgrestest.Exec(t, client, "SET synchronous_commit = local", "UPDATE quorate.level SET level = 6", "CREATE ROLE owner", "CREATE ROLE heir", "CREATE TABLE t (id int PRIMARY KEY)", "ALTER TABLE t OWNER TO owner",
+	postgrestest.Exec(t, client, "SET synchronous_commit = local", "CREATE ROLE owner", "CREATE ROLE heir", "CREATE TABLE t (id int PRIMARY KEY)", "ALTER TABLE t OWNER TO owner",
 		"CREATE FUNCTION nothing() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'")
 	postgrestest.RequireStandby(t, client, "absent")
 	if _, err := c.Announce(ctx(t), true); err != nil {
@@ -111,7 +111,7 @@ func TestSchemaChangeBesideWaitingReassignment(t *testing.T) {
 	follower := region(t, two, "app")
 	postgrestest.Exec(t, follower, "SELECT pg_replication_origin_create('here'), set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('here')")
 	c := catalog.Committed{Exporter: sidecarTo(t, one, "app"), Importer: own}
-	postgrestest.Exec(t, client, "SET synchronous_commit = local", "UPDATE quorate.level SET level = 6", "CREATE ROLE owner", "CREATE ROLE heir", "CREATE TABLE t ()", "ALTER TABLE t OWNER TO owner")
+	postgrestest.Exec(t, client, "SET synchronous_commit = local", "CREATE ROLE owner", "CREATE ROLE heir", "CREATE TABLE t ()", "ALTER TABLE t OWNER TO owner")
 	postgrestest.RequireStandby(t, client, "absent")
 	if _, err := c.Announce(ctx(t), true); err != nil {
 		t.Fatal(err)

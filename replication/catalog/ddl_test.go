@@ -57,7 +57,6 @@ func TestDDL(t *testing.T) {
 		"each statement of a batch, once": statementsOfABatch,
 		"what cannot be carried":          whatCannotBeCarried,
 		"forged messages":                 forgedMessages,
-		"views while regions are old":     viewsWhileRegionsAreOld,
 		"nobody else can capture":         nobodyElseCanCapture,
 		"ordinary tools work on a leader": ordinaryTools,
 		"replay names a missing role":     replayNamesAMissingRole,
@@ -71,7 +70,7 @@ func region(t *testing.T, s *postgres.Server, database string) *pgx.Conn {
 	t.Helper()
 	postgrestest.Exec(t, postgrestest.Connect(t, s, "postgres"), "CREATE DATABASE "+database)
 	own := sidecarTo(t, s, database)
-	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: database}); err != nil {
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: database, Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	return own
@@ -110,11 +109,6 @@ func differences(a, b string) string {
 func replaysToTheSameSchema(t *testing.T, s *postgres.Server) {
 	own, client := leader(t, s, "from_here")
 	followerOwn := region(t, s, "to_there")
-	for _, conn := range []*pgx.Conn{own, followerOwn} {
-		if err := catalog.RaiseLevel(ctx(t), conn, catalog.LevelValues); err != nil {
-			t.Fatal(err)
-		}
-	}
 	postgrestest.Exec(t, own, "CREATE ROLE app", "GRANT CREATE ON DATABASE from_here TO app", "GRANT CREATE ON DATABASE to_there TO app")
 	replay := postgrestest.Connect(t, s, "to_there")
 	postgrestest.Exec(t, replay, "SET quorate.sidecar = on", "SELECT pg_replication_origin_create('quorate_main')", "SELECT pg_replication_origin_session_setup('quorate_main')",
@@ -273,20 +267,6 @@ func whatCannotBeCarried(t *testing.T, s *postgres.Server) {
 		"ALTER TABLE t ADD c int DEFAULT 5", "ALTER TABLE empty ADD n serial")
 	if got := statements(t, captured(t, own)); len(got) != 4 {
 		t.Errorf("captured %q", got)
-	}
-}
-
-// Regions that cannot read contents yet run the query of a view themselves.
-func viewsWhileRegionsAreOld(t *testing.T, s *postgres.Server) {
-	own, client := leader(t, s, "old")
-	postgrestest.Exec(t, own, "UPDATE quorate.level SET level = 1")
-	want := []string{"CREATE MATERIALIZED VIEW v AS SELECT 1 AS x", "REFRESH MATERIALIZED VIEW v"}
-	postgrestest.Exec(t, client, want...)
-	if got := statements(t, captured(t, own)); strings.Join(got, "|") != strings.Join(want, "|") {
-		t.Errorf("captured %q, want %q", got, want)
-	}
-	if pg := refused(t, client, "0A000", "CREATE TABLE c AS SELECT 1 AS x"); !strings.Contains(pg.Hint, "Upgrade") {
-		t.Errorf("hint %q", pg.Hint)
 	}
 }
 

@@ -19,7 +19,7 @@
 //   - Installing is idempotent, and the schema has versions; uninstalling leaves the
 //     database as it was.
 //
-// From LevelUnfinished on, no dump contains anything of Quorate. The fence's triggers are marked
+// No dump contains anything of Quorate. The fence's triggers are marked
 // internal, like those of a foreign key. All other objects belong to the extension plpgsql, so
 // pg_dump leaves them out, and they cannot be dropped: see objects/dumps.sql.
 //

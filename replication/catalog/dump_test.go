@@ -57,7 +57,7 @@ func TestDumpRestoresIntoAPlainServer(t *testing.T) {
 			if tc.name == "custom" {
 				// It can be made a region again.
 				again := sidecarTo(t, s, tc.database)
-				if err := catalog.Install(ctx(t), again, catalog.Options{ClusterID: "c2", Region: "r9"}); err != nil {
+				if err := catalog.Install(ctx(t), again, catalog.Options{ClusterID: "c2", Region: "r9", Level: catalog.LevelMax}); err != nil {
 					t.Fatal(err)
 				}
 				refused(t, plain, "25006", "INSERT INTO t (w) VALUES ('d')")

@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// hideFromDumps keeps both schemas out of every dump, from LevelUnfinished on: see objects/dumps.sql.
+// hideFromDumps keeps both schemas out of every dump: see objects/dumps.sql.
 // Their objects cannot be dropped until showToDumps.
 func hideFromDumps(ctx context.Context, tx pgx.Tx) error {
 	if _, err := tx.Exec(ctx, "SELECT quorate.hide_from_dumps()"); err != nil {

@@ -312,12 +312,12 @@ func TestShortCutOfFence(t *testing.T) {
 
 	// An earlier version closes the fence, and is then upgraded.
 	postgrestest.Exec(t, own, "SET default_transaction_read_only = off", "TRUNCATE quorate.open")
-	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	refused(t, client, "25006", "INSERT INTO t VALUES (3)")
 	open(t, own, 4)
-	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	postgrestest.Exec(t, client, "BEGIN", "INSERT INTO t VALUES (4)")

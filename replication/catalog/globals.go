@@ -13,12 +13,6 @@ import (
 	"quorate/replication/ownname"
 )
 
-// LevelLabels is the log level from which on the log has the security labels of roles and databases.
-const LevelLabels = 15
-
-// LevelSettingsWithRows is the log level from which on a transaction that has sent only its session's settings makes no entry.
-const LevelSettingsWithRows = 15
-
 // LeaveRolesOut sets whether this region omits roles and their privileges from what it
 // sends as the leader.
 func LeaveRolesOut(ctx context.Context, conn *pgx.Conn, out bool) error {

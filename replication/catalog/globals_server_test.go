@@ -2,7 +2,6 @@ package catalog_test
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -48,16 +47,9 @@ func TestGlobalsOfTheServer(t *testing.T) {
 		reads = "pg_has_role('pg_monitor', 'pg_read_all_data', 'USAGE'), pg_has_role('pg_monitor', 'pg_read_all_stats', 'USAGE')"
 	)
 
-	t.Run("below log level 6 each server decides", func(t *testing.T) {
-		replicate(t, "ALTER DATABASE app CONNECTION LIMIT 50", "ALTER ROLE clerk IN DATABASE postgres SET work_mem = '5MB'", "GRANT pg_read_all_data TO pg_monitor")
-		expect(t, limit, "-1")
-		expect(t, settings, "")
-		expect(t, reads, "(f,t)")
-	})
-	t.Run("the level brings what was set before", func(t *testing.T) {
+	t.Run("the follower gets what was set", func(t *testing.T) {
 		postgrestest.Exec(t, follower, "ALTER ROLE clerk IN DATABASE only_here SET work_mem = '7MB'")
-		postgrestest.Exec(t, own, "UPDATE quorate.level SET level = 6")
-		replicate(t)
+		replicate(t, "ALTER DATABASE app CONNECTION LIMIT 50", "ALTER ROLE clerk IN DATABASE postgres SET work_mem = '5MB'", "GRANT pg_read_all_data TO pg_monitor")
 		expect(t, limit, "50")
 		expect(t, settings, "only_here{work_mem=7MB} postgres{work_mem=5MB}")
 		expect(t, reads, "(t,t)")
@@ -69,21 +61,17 @@ func TestGlobalsOfTheServer(t *testing.T) {
 		expect(t, settings, "only_here{work_mem=7MB}")
 		expect(t, reads, "(f,f)")
 	})
-	t.Run("security labels come with their level", func(t *testing.T) {
+	t.Run("security labels", func(t *testing.T) {
 		// The server has no provider of labels, so these statements write what SECURITY LABEL would.
 		const labels = "SELECT coalesce(string_agg(concat_ws(' ', objname, provider, label), ', ' ORDER BY objname, provider), '') FROM pg_seclabels"
 		replicate(t, "INSERT INTO pg_shseclabel VALUES ('clerk'::regrole, 'pg_authid'::regclass, 'anon', 'MASKED'), ('clerk'::regrole, 'pg_authid'::regclass, 'other', 'it''s')",
 			"INSERT INTO pg_shseclabel SELECT oid, tableoid, 'anon', 'TABLESAMPLE' FROM pg_database WHERE datname = 'app'", "COMMENT ON ROLE clerk IS 'sends a state'")
-		expect(t, labels, "")
-		postgrestest.Exec(t, own, fmt.Sprint("UPDATE quorate.level SET level = ", catalog.LevelLabels))
-		replicate(t)
 		expect(t, labels, "app anon TABLESAMPLE, clerk anon MASKED, clerk other it's")
 		replicate(t, "DO $$ BEGIN FOR i IN 1..70 LOOP EXECUTE 'CREATE ROLE many_' || i; END LOOP; END $$") // from now on only changed roles are sent
 		replicate(t, "UPDATE pg_shseclabel SET label = 'changed' WHERE provider = 'other'", "DELETE FROM pg_shseclabel WHERE provider = 'anon'")
 		expect(t, labels, "clerk other changed")
 		replicate(t, "DELETE FROM pg_shseclabel", "DO $$ BEGIN FOR i IN 1..70 LOOP EXECUTE 'DROP ROLE many_' || i; END LOOP; END $$")
 		expect(t, labels, "")
-		postgrestest.Exec(t, own, "UPDATE quorate.level SET level = 6")
 	})
 	t.Run("a predefined role loses its rights", func(t *testing.T) {
 		const rights = "has_database_privilege('pg_monitor', 'app', 'CREATE'), has_parameter_privilege('pg_monitor', 'log_statement', 'SET')"

@@ -277,7 +277,7 @@ func text(s *string) string {
 func BenchmarkGlobalsLook(b *testing.B) {
 	s := postgrestest.Start(b, nil)
 	conn := postgrestest.Connect(b, s, "postgres")
-	if err := catalog.Install(b.Context(), conn, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+	if err := catalog.Install(b.Context(), conn, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		b.Fatal(err)
 	}
 	if err := catalog.OpenFence(b.Context(), conn, catalog.DefaultShard, 1, 1); err != nil {

@@ -42,7 +42,7 @@ func TestPrivilegesAreQuoratesOwn(t *testing.T) {
 		"ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO owner", "ALTER DEFAULT PRIVILEGES GRANT ALL ON SEQUENCES TO PUBLIC", "ALTER DEFAULT PRIVILEGES GRANT CREATE ON SCHEMAS TO owner")
 	install := func(t *testing.T, conn *pgx.Conn) {
 		t.Helper()
-		if err := catalog.Install(ctx(t), conn, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelUnfinished}); err != nil {
+		if err := catalog.Install(ctx(t), conn, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -98,7 +98,7 @@ func TestPrivilegesAreQuoratesOwn(t *testing.T) {
 
 	t.Run("no installation without a trial", func(t *testing.T) {
 		postgrestest.Exec(t, usual, "SET LOCAL quorate.bookkeeping = on; REVOKE EXECUTE ON FUNCTION pg_catalog.to_regclass FROM PUBLIC; DELETE FROM quorate.fact_term")
-		err := catalog.Install(ctx(t), usual, catalog.Options{ClusterID: "c", Region: "r1"})
+		err := catalog.Install(ctx(t), usual, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax})
 		if err == nil || !strings.Contains(err.Error(), "to_regclass") || !strings.Contains(err.Error(), "SQLSTATE 42501") {
 			t.Errorf("no client can write, and Install returns %v", err)
 		}
@@ -107,12 +107,6 @@ func TestPrivilegesAreQuoratesOwn(t *testing.T) {
 	t.Run("tools find no table", func(t *testing.T) {
 		const listed = `SELECT ARRAY(SELECT table_name::text FROM information_schema.tables WHERE table_schema LIKE 'quorate%' AND table_type = 'BASE TABLE'
 			UNION ALL SELECT sequence_name::text FROM information_schema.sequences WHERE sequence_schema LIKE 'quorate%')`
-		if found := query[[]string](t, client, listed); len(found) != 8 {
-			t.Errorf("an earlier version needs to read 8 tables, and may read %v", found)
-		}
-		if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelPrivateTables); err != nil {
-			t.Fatal(err)
-		}
 		work(t)
 		place(t, own, eu)
 		openGate(t, own, eu, 1, 0)

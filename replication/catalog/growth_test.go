@@ -61,11 +61,6 @@ func TestSmallChangesDoNotReadTheSchema(t *testing.T) {
 	const others = 150
 	r := newRegions(t, postgrestest.Start(t, map[string]string{"autovacuum": "off"}), "changes beside many objects")
 	postgrestest.Exec(t, r.own, "CREATE ROLE heir", "CREATE ROLE app IN ROLE heir", "GRANT CREATE ON DATABASE "+r.leader+" TO app, heir", "GRANT CREATE ON DATABASE "+r.follower+" TO app, heir")
-	for _, conn := range []*pgx.Conn{r.own, sidecarTo(t, r.server, r.follower)} {
-		if err := catalog.RaiseLevel(ctx(t), conn, catalog.LevelMax); err != nil {
-			t.Fatal(err)
-		}
-	}
 	if _, err := announceGlobals(ctx(t), r.own); err != nil {
 		t.Fatal(err)
 	}

@@ -149,7 +149,7 @@ func TestGuardGoes(t *testing.T) {
 	postgrestest.Exec(t, own, "ALTER DATABASE shut ALLOW_CONNECTIONS false")
 	app := sidecarTo(t, s, "app")
 	postgrestest.Exec(t, app, "CREATE TABLE t (id int)") // before anything is installed
-	if err := catalog.Install(ctx(t), app, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+	if err := catalog.Install(ctx(t), app, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	if n := query[int](t, app, "SELECT count(*)::int FROM pg_event_trigger WHERE evtname LIKE 'quorate_guard%'"); n != 0 {

@@ -36,9 +36,6 @@ func TestGuesses(t *testing.T) {
 	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	own, client := leader(t, s, "app")
-	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelMax); err != nil {
-		t.Fatal(err)
-	}
 	postgrestest.Exec(t, client, "CREATE FUNCTION slow(int) RETURNS int IMMUTABLE LANGUAGE sql RETURN $1",
 		"CREATE TABLE large (id int, pad char(1000))", "INSERT INTO large SELECT generate_series(1, 9000), ''",
 		"CREATE TABLE small AS SELECT 1 AS id", "CREATE TABLE empty (id int)", "CREATE UNLOGGED TABLE cache AS SELECT 1 AS id",

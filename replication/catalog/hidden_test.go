@@ -47,17 +47,12 @@ func TestDumpHasNothingOfQuorate(t *testing.T) {
 		}
 	}
 	install := func() error {
-		return catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelTags})
+		return catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax})
 	}
 	if err := install(); err != nil {
 		t.Fatal(err)
 	}
 	open(t, own, 1)
-	// An earlier version may still take this database over, and drop what it likes.
-	postgrestest.Exec(t, own, "BEGIN", "SET LOCAL quorate.bookkeeping = on", "DROP SCHEMA quorate CASCADE", "ROLLBACK")
-	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelUnfinished); err != nil {
-		t.Fatal(err)
-	}
 
 	t.Run("roles and filters", func(t *testing.T) {
 		requireSame(t, "app", "postgres")

@@ -26,7 +26,7 @@ func TestTablesWithoutAKey(t *testing.T) {
 	postgrestest.Exec(t, old, "CREATE TABLE older (v int)", "CREATE TABLE older_full (v int)", "ALTER TABLE older_full REPLICA IDENTITY FULL", "CREATE TABLE nothing (v int)",
 		"ALTER TABLE nothing REPLICA IDENTITY NOTHING")
 	own := sidecarTo(t, s, "here")
-	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "here"}); err != nil {
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "here", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('probe_here', 'test_decoding')")

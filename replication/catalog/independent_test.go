@@ -28,9 +28,6 @@ func TestIndependentWork(t *testing.T) {
 	t.Run("read-only afterwards", o.readOnlyAfterwards)
 	t.Run("tablespace of a parent", o.tablespaceOfParent)
 	// From this level on, the first command after a reset would send the facts of its publication, and others wait for that.
-	if err := catalog.RaiseLevel(ctx(t), o.own, catalog.LevelUnfinished); err != nil {
-		t.Fatal(err)
-	}
 	t.Run("beside a publication", o.besidePublication)
 	t.Run("partition jobs", o.partitionJobs)
 	t.Run("locked partition", o.lockedPartition)
@@ -320,7 +317,7 @@ func (o *overlapping) rolesAndEarlyCheck(t *testing.T) {
 // A crash empties the unlogged tables.
 func (o *overlapping) afterCrash(t *testing.T) {
 	postgrestest.Exec(t, o.own, "TRUNCATE quorate.fact_term")
-	if err := catalog.Install(ctx(t), o.own, catalog.Options{ClusterID: "c", Region: o.leader}); err != nil {
+	if err := catalog.Install(ctx(t), o.own, catalog.Options{ClusterID: "c", Region: o.leader, Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	sessions := []*pgx.Conn{o.connect(t), o.connect(t)}

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -30,6 +31,7 @@ var files embed.FS
 
 // objectFiles are listed in the order in which they must be run.
 var objectFiles = []string{
+	"former",
 	"sidecar",
 	"level",
 	"dumps",
@@ -140,7 +142,7 @@ type Options struct {
 	Region      string
 	Shard       string // "" means DefaultShard
 	Publication string // "" means DefaultPublication
-	Level       int    // log level of a new database; 0 means Level
+	Level       int    // log level of a new database; it is raised to LevelMin
 }
 
 // NewerSchemaError: the database was installed by a newer version of Quorate.
@@ -170,9 +172,10 @@ func Install(ctx context.Context, conn *pgx.Conn, o Options) error {
 	if o.Publication == "" {
 		o.Publication = DefaultPublication
 	}
-	if o.Level == 0 {
-		o.Level = Level
+	if o.Level > LevelMax {
+		return fmt.Errorf("the database is to have log level %d, and this binary reads up to %d: install the version that the other regions run", o.Level, LevelMax)
 	}
+	o.Level = max(o.Level, LevelMin)
 	if o.ClusterID == "" || o.Region == "" {
 		return errors.New("install: cluster id and region must be given")
 	}
@@ -229,7 +232,7 @@ func Install(ctx context.Context, conn *pgx.Conn, o Options) error {
 
 // installSchema brings schema quorate to this binary's version. known says that the database had an identity.
 func installSchema(ctx context.Context, tx pgx.Tx, steps []string, o Options) (known bool, err error) {
-	if err := migrate(ctx, tx, steps, versionWithoutShards); err != nil {
+	if err := migrate(ctx, tx, steps); err != nil {
 		return false, err
 	}
 	if err := tx.QueryRow(ctx, "SELECT EXISTS (SELECT FROM quorate.identity)").Scan(&known); err != nil {
@@ -273,7 +276,7 @@ func Prepare(ctx context.Context, conn *pgx.Conn) error {
 	}
 	return bookkeeping(ctx, conn, func(tx pgx.Tx) error {
 		if err := withOwnTablesHidden(ctx, tx, DefaultPublication, func() error {
-			if err := migrate(ctx, tx, steps, versionWithoutShards); err != nil {
+			if err := migrate(ctx, tx, steps); err != nil {
 				return err
 			}
 			return replaceObjects(ctx, tx)
@@ -290,8 +293,8 @@ func Prepare(ctx context.Context, conn *pgx.Conn) error {
 	})
 }
 
-// migrate upgrades the schema's tables to a version, unless they have a newer one.
-func migrate(ctx context.Context, tx pgx.Tx, steps []string, version int) error {
+// migrate upgrades the schema's tables to versionMin, unless they have a newer one.
+func migrate(ctx context.Context, tx pgx.Tx, steps []string) error {
 	installed, err := installedVersion(ctx, tx)
 	if err != nil {
 		return err
@@ -305,7 +308,7 @@ func migrate(ctx context.Context, tx pgx.Tx, steps []string, version int) error 
 			return err
 		}
 	}
-	for i := installed; i < version; i++ {
+	for i := installed; i < versionMin; i++ {
 		if _, err := tx.Exec(ctx, steps[i]); err != nil {
 			return fmt.Errorf("install version %d of schema %s: %w", i+1, Schema, err)
 		}
@@ -316,25 +319,18 @@ func migrate(ctx context.Context, tx pgx.Tx, steps []string, version int) error 
 	return nil
 }
 
-// lastEventTrigger fires after those of the application. See quorate.watch_types.
-const lastEventTrigger = `"~quorate_number_types"`
+// eventTriggers lists the event triggers of objects/event_triggers.sql.
+var eventTriggers = []string{
+	`"!quorate_ddl_start"`, `"!quorate_ddl_start_guess"`, `"!quorate_ddl_drop"`, `"!quorate_ddl_drop_capture"`, `"!quorate_table_rewrite"`,
+	`"!quorate_table_rewrite_guess"`, `"!quorate_ddl_end"`, `"!quorate_ddl_end_capture"`, `"~quorate_number_types"`,
+}
 
-// dropCaptureTrigger fires before those of the application. See quorate.watch_drops.
-const dropCaptureTrigger = `"!quorate_ddl_drop_capture"`
+// formerEventTriggers are the names that release 0.1 gave them.
+var formerEventTriggers = []string{"quorate_ddl_start", "quorate_ddl_drop", "quorate_table_rewrite", "quorate_ddl_end", "quorate_ddl_end_capture"}
 
-// guessTriggers send long commands ahead. See quorate.watch_long_commands.
-var guessTriggers = []string{`"!quorate_ddl_start_guess"`, `"!quorate_table_rewrite_guess"`}
-
-// eventTriggers lists our other event triggers, without the prefix of their names.
-var eventTriggers = []string{"ddl_start", "ddl_drop", "table_rewrite", "ddl_end", "ddl_end_capture"}
-
-// dropEventTriggers drops our event triggers, including those with names from earlier
-// versions.
+// dropEventTriggers drops our event triggers.
 func dropEventTriggers(ctx context.Context, tx pgx.Tx) error {
-	names := append([]string{lastEventTrigger, dropCaptureTrigger}, guessTriggers...)
-	for _, name := range eventTriggers {
-		names = append(names, `"!quorate_`+name+`"`, "quorate_"+name)
-	}
+	names := slices.Concat(eventTriggers, formerEventTriggers)
 	_, err := tx.Exec(ctx, `DELETE FROM pg_depend d USING pg_event_trigger e
 		WHERE d.classid = 'pg_event_trigger'::regclass AND d.objid = e.oid AND d.deptype = 'e' AND e.evtname ~ '^[!~]quorate'`)
 	if err != nil {
@@ -358,33 +354,21 @@ func replaceObjects(ctx context.Context, tx pgx.Tx) error {
 		if err != nil {
 			return err
 		}
-		texts[i] = strings.Replace(FillLevels(sqlnotice.Fill(string(b))), "/* globals.Query */", globals.Query, 1)
+		texts[i] = strings.Replace(levelNumbers.Replace(sqlnotice.Fill(string(b))), "/* globals.Query */", globals.Query, 1)
 		texts[i] = partitionkey.Fill(pgversion.FillLists(ownNames.Replace(texts[i])))
 		digest.Write([]byte(texts[i]))
 	}
 	want := hex.EncodeToString(digest.Sum(nil))
 	var have string
-	var level int
 	var listening int // pg_upgrade omits event triggers that are members of an extension
 	var demoted bool  // views that read pg_authid belong to a role that is no superuser any more
 	err := tx.QueryRow(ctx, `SELECT coalesce((SELECT objects FROM quorate.version ORDER BY version DESC LIMIT 1), ''),
 		(SELECT count(*) FROM pg_event_trigger WHERE evtname ~ '^[!~]quorate' AND evtenabled = 'A'),
-		(SELECT level FROM quorate.level),
-		EXISTS (SELECT FROM pg_class c JOIN pg_roles r ON r.oid = c.relowner WHERE c.oid = to_regclass('quorate.standing') AND NOT r.rolsuper)`).Scan(&have, &listening, &level, &demoted)
+		EXISTS (SELECT FROM pg_class c JOIN pg_roles r ON r.oid = c.relowner WHERE c.oid = to_regclass('quorate.standing') AND NOT r.rolsuper)`).Scan(&have, &listening, &demoted)
 	if err != nil {
 		return fmt.Errorf("read which functions are installed: %w", err)
 	}
-	triggers := len(eventTriggers)
-	if level >= LevelSameServer {
-		triggers++ // lastEventTrigger
-	}
-	if level >= LevelUnfinished {
-		triggers++ // dropCaptureTrigger
-	}
-	if level >= LevelPieces {
-		triggers += len(guessTriggers)
-	}
-	if have == want && listening == triggers && !demoted {
+	if have == want && listening == len(eventTriggers) && !demoted {
 		return nil
 	}
 	if err := dropEventTriggers(ctx, tx); err != nil {

@@ -26,7 +26,7 @@ func TestMain(m *testing.M) { postgrestest.Run(m, &withQuorate) }
 func installed(t *testing.T) (*postgres.Server, *pgx.Conn) {
 	t.Helper()
 	s := withQuorate.Copy(t, func(s *postgres.Server) error {
-		return catalog.Install(ctx(t), sidecar(t, s), catalog.Options{ClusterID: "c", Region: "r1"})
+		return catalog.Install(ctx(t), sidecar(t, s), catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax})
 	})
 	return s, sidecar(t, s)
 }
@@ -82,7 +82,7 @@ func TestInstallIsIdempotentAndUninstallLeavesNothing(t *testing.T) {
 		UNION ALL SELECT 'setting ' || name || ' ' || setting FROM pg_file_settings WHERE sourcefile ~ 'auto.conf$') s`
 	before := query[string](t, own, picture)
 
-	o := catalog.Options{ClusterID: "c", Region: "r1"}
+	o := catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}
 	if err := catalog.Install(ctx(t), own, o); err != nil {
 		t.Fatal(err)
 	}
@@ -96,7 +96,7 @@ func TestInstallIsIdempotentAndUninstallLeavesNothing(t *testing.T) {
 	if got := query[string](t, own, picture); got != first {
 		t.Errorf("the second install changed\n%s\nto\n%s", first, got)
 	}
-	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "other", Region: "r1"}); !errors.Is(err, catalog.ErrOtherCluster) {
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "other", Region: "r1", Level: catalog.LevelMax}); !errors.Is(err, catalog.ErrOtherCluster) {
 		t.Errorf("install for another cluster: %v", err)
 	}
 	postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('quorate_0000000000000001', 'pgoutput')", "SELECT pg_replication_origin_create('quorate_0000000000000001')")
@@ -129,7 +129,7 @@ func TestIdentity(t *testing.T) {
 	if _, err := catalog.ReadIdentity(ctx(t), own); !errors.Is(err, catalog.ErrNotInstalled) {
 		t.Fatalf("before install: %v", err)
 	}
-	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	if err := catalog.WriteIncarnation(ctx(t), own, 0xfedcba9876543210); err != nil {

@@ -16,7 +16,7 @@ func TestKeepGlobalsBehindTheFence(t *testing.T) {
 	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	conn := postgrestest.Connect(t, s, "postgres")
-	if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "c", Region: "r"}); err != nil {
+	if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "c", Region: "r", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := catalog.KeepGlobals(t.Context(), conn, globals.State{Roles: []globals.Role{{Name: "postgres"}}}, nil); err != nil {
@@ -30,7 +30,7 @@ func TestKeepGlobalsOfTheOldDatabase(t *testing.T) {
 	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	conn := postgrestest.Connect(t, s, "postgres")
-	if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "c", Region: "r"}); err != nil {
+	if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "c", Region: "r", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	want, err := globals.Read(t.Context(), conn)

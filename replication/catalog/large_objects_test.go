@@ -35,7 +35,7 @@ func TestBuiltinsAreWrapped(t *testing.T) {
 	}
 	before := dump()
 	for range 2 { // the second time as in an upgrade
-		if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+		if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 			t.Fatal(err)
 		}
 		postgrestest.Exec(t, own, "UPDATE quorate.version SET objects = ''")
@@ -48,14 +48,6 @@ func TestBuiltinsAreWrapped(t *testing.T) {
 	}
 	open(t, own, 1)
 	writes := []string{"INSERT INTO letter DEFAULT VALUES", "TABLE fresh", "SELECT store('x')", "SELECT lo_import('PG_VERSION')", "SELECT lo_put(5, 0, 'x')"}
-	for _, sql := range writes { // a region may not be able to read them
-		if pg := refused(t, client, "0A000", sql); !strings.Contains(pg.Hint, "Upgrade") {
-			t.Errorf("%s: the hint is %q", sql, pg.Hint)
-		}
-	}
-	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelSameServer); err != nil {
-		t.Fatal(err)
-	}
 	postgrestest.Exec(t, client, writes...)
 	postgrestest.Exec(t, client, "SET ROLE plain; SELECT lo_import('PG_VERSION'); RESET ROLE", "REVOKE EXECUTE ON FUNCTION lo_import(text) FROM plain")
 	for _, call := range []string{"lo_open(5, 0)", "quorate_lo_open(5, 0)", "lo_import('PG_VERSION')", "quorate_lo_import('PG_VERSION')"} {

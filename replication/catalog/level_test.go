@@ -1,7 +1,6 @@
 package catalog_test
 
 import (
-	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -18,82 +17,62 @@ func messages(t *testing.T, own *pgx.Conn, prefix string) []string {
 		FROM pg_logical_slot_get_changes('probe_' || current_database(), NULL, NULL) WHERE data LIKE 'message: transactional: 1 prefix: `+prefix+`,%'`)
 }
 
-// TestLevelOfTheLog: a change that older regions cannot read is refused until the level
-// rises, which every region learns from the log.
+// TestLevelOfTheLog: every region learns the rise of the level from the log, and the last release refuses the database from then on.
 func TestLevelOfTheLog(t *testing.T) {
 	t.Parallel()
 	s := postgrestest.Start(t, nil)
-	own, client := leader(t, s, "one")
-	follower := region(t, s, "two")
-	if level, err := catalog.ReadLevel(ctx(t), own); err != nil || level != catalog.Level {
-		t.Fatalf("a new database begins at level %d, %v", level, err)
+	admin := postgrestest.Connect(t, s, "postgres")
+	installAt := func(database string, level int) *pgx.Conn {
+		postgrestest.Exec(t, admin, "CREATE DATABASE "+database)
+		conn := sidecarTo(t, s, database)
+		if err := catalog.Install(ctx(t), conn, catalog.Options{ClusterID: "c", Region: "r1", Level: level}); err != nil {
+			t.Fatal(err)
+		}
+		return conn
 	}
-	for _, conn := range []*pgx.Conn{own, follower} { // as an upgrade leaves them
-		postgrestest.Exec(t, conn, "UPDATE quorate.level SET level = 1")
+	isAt := func(conn *pgx.Conn, want string) {
+		t.Helper()
+		if got := query[string](t, conn, "SELECT concat_ws(' ', level, quorate.at_newest_level(), (SELECT max(version) FROM quorate.version)) FROM quorate.level"); got != want {
+			t.Errorf("%s has the level, the answer and the version %s, want %s", conn.Config().Database, got, want)
+		}
 	}
-	if e := refused(t, client, "0A000", "SELECT quorate.require_level(2, 'roles')"); !strings.Contains(e.Hint, "Upgrade") {
-		t.Errorf("the hint is %q", e.Hint)
+	own, follower := installAt("one", catalog.LevelMin), installAt("two", 1)
+	isAt(own, "15 f 19")
+	isAt(follower, "15 f 19")
+	isAt(installAt("founded", catalog.LevelMax), "16 t 20")
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax + 1}); err == nil {
+		t.Error("a database is installed for a log that this binary cannot read")
 	}
-	postgrestest.Exec(t, client, "CREATE ROLE plain; SET ROLE plain")
-	refused(t, client, "42501", "SELECT quorate.raise_level(2)")
 
+	open(t, own, 1)
+	client := postgrestest.Connect(t, s, "one")
+	postgrestest.Exec(t, client, "CREATE ROLE plain; SET ROLE plain")
+	refused(t, client, "42501", "SELECT quorate.raise_level(16)")
+	postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('probe_one', 'test_decoding')")
 	for range 2 { // the second time there is nothing to raise
-		if err := catalog.RaiseLevel(ctx(t), own, 2); err != nil {
+		if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelMax); err != nil {
 			t.Fatal(err)
 		}
 	}
-	postgrestest.Exec(t, client, "SELECT quorate.require_level(2, 'roles')")
 	sent := messages(t, own, entry.LevelPrefix)
 	id, err := catalog.ReadIdentity(ctx(t), own)
 	if err != nil || len(sent) != 1 || !catalog.Authentic(id.DDLKey, []byte(sent[0])) {
 		t.Fatalf("sent were %q, %v", sent, err)
 	}
-	if level, err := catalog.ReplayLevel(ctx(t), follower, []byte(sent[0])); err != nil || level != 2 {
-		t.Fatalf("replayed level %d, %v", level, err)
+	if _, err := catalog.ReplayLevel(ctx(t), follower, []byte(`{"level": 6}`)); err != nil {
+		t.Fatalf("an old log: %v", err)
 	}
-	if level, err := catalog.ReadLevel(ctx(t), follower); err != nil || level != 2 {
-		t.Errorf("the follower is at level %d, %v", level, err)
+	isAt(follower, "15 f 19")
+	if _, err := catalog.ReplayLevel(ctx(t), follower, []byte(`{"level": 17}`)); err == nil {
+		t.Error("replay accepts a level that this binary cannot read")
 	}
-}
-
-// Released binaries refuse a database by its schema version, so that has to rise with the level
-// whose entries they would skip. Shards can still be made afterwards.
-func TestSameServerLevelRaisesTheVersion(t *testing.T) {
-	t.Parallel()
-	s, raised := installed(t)
-	if err := catalog.RaiseLevel(ctx(t), raised, catalog.LevelSameServer); err != nil {
+	if _, err := catalog.ReplayLevel(ctx(t), follower, []byte(sent[0])); err != nil {
 		t.Fatal(err)
 	}
-	postgrestest.Exec(t, raised, "CREATE DATABASE founded")
-	founded := postgrestest.Connect(t, s, "founded")
-	for _, conn := range []*pgx.Conn{raised, founded} {
-		if err := catalog.Install(ctx(t), conn, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelSameServer}); err != nil {
-			t.Fatal(err)
-		}
-		if err := catalog.SetPosition(ctx(t), conn, "quorate_1_2", 7); err != nil {
-			t.Fatal(err)
-		}
-		if got := query[int](t, conn, "SELECT max(version) FROM quorate.version WHERE objects IS NOT NULL"); got != 10 {
-			t.Errorf("version %d, want 10", got)
-		}
-	}
-	for level := catalog.LevelSameServer + 1; level <= catalog.LevelMax; level++ {
-		if err := catalog.RaiseLevel(ctx(t), raised, level); err != nil {
-			t.Fatal(err)
-		}
-		if got, want := query[int](t, raised, "SELECT max(version) FROM quorate.version"), 10+level-catalog.LevelSameServer; got != want {
-			t.Errorf("version %d at level %d, want %d", got, level, want)
-		}
-	}
-	if err := catalog.Install(ctx(t), raised, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+	isAt(own, "16 t 20")
+	isAt(follower, "16 t 20")
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
 		t.Errorf("this binary does not know the version of its own level: %v", err)
 	}
-}
-
-func TestLevelAmong(t *testing.T) {
-	for readByAll, want := range map[int][2]int{1: {1, 1}, 2: {2, 2}, 3: {2, 3}, 4: {2, 3}, 5: {2, 5}, 6: {6, 6}, 7: {7, 7}, 8: {8, 8}, 9: {9, 9}, 10: {10, 10}, 11: {11, 11}, 12: {12, 12}, 13: {13, 13}, 14: {14, 14}, 15: {15, 15}, 16: {15, 15}} {
-		if got := [2]int{catalog.LevelAmong(readByAll, false), catalog.LevelAmong(readByAll, true)}; got != want {
-			t.Errorf("all read level %d: %v without and with shards, want %v", readByAll, got, want)
-		}
-	}
+	isAt(own, "16 t 20")
 }

@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 )
 
 // Replay lends a role the rights that its command lacks, and none that the role's code asks for.
@@ -28,11 +27,8 @@ func TestOnlyTheCommandGetsLoans(t *testing.T) {
 func TestCommandsOfUnusualSessions(t *testing.T) {
 	t.Parallel()
 	s := postgrestest.Start(t, nil)
-	own, client := leader(t, s, "app")
+	_, client := leader(t, s, "app")
 	postgrestest.Exec(t, client, "SET quote_all_identifiers = on", "CREATE TABLE t (id int)", "CREATE INDEX CONCURRENTLY ON t (id)", "DROP TABLE t")
-	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelMax); err != nil {
-		t.Fatal(err)
-	}
 	const replace = "CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'"
 	postgrestest.Exec(t, client, replace, "BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT 1")
 	postgrestest.Exec(t, postgrestest.Connect(t, s, "app"), replace)

@@ -16,11 +16,6 @@ import (
 func TestLostFeatures(t *testing.T) {
 	s := postgrestest.Start(t, nil)
 	r := newRegions(t, s, "features may be lost")
-	for _, own := range []*pgx.Conn{r.own, r.replayer} {
-		if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelSameServer); err != nil {
-			t.Fatal(err)
-		}
-	}
 	postgrestest.Exec(t, r.client, "CREATE ROLE plain", "GRANT CREATE ON SCHEMA public TO plain", "CREATE TABLE t (id int PRIMARY KEY, owner int)",
 		"CREATE INDEX t_owner ON t (owner)", "CREATE TYPE mood AS ENUM ('sad')", "CREATE DOMAIN amount AS int", "GRANT ALL ON t TO plain")
 	r.sameSchema(t)
@@ -180,7 +175,7 @@ func reasonStaysText(t *testing.T, r *regions) {
 		t.Fatal(err)
 	}
 	postgrestest.Exec(t, r.own, "UPDATE quorate.version SET objects = ''") // an upgrade keeps the refusals
-	if err := catalog.Install(ctx(t), r.own, catalog.Options{ClusterID: "c", Region: r.leader}); err != nil {
+	if err := catalog.Install(ctx(t), r.own, catalog.Options{ClusterID: "c", Region: r.leader, Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	want := reason + "?\uFFFD"

@@ -7,9 +7,6 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// LevelOrigins is the log level from which on the positions of the applications' replication origins are replicated.
-const LevelOrigins = 14
-
 // ReleaseOrigins gives the positions of the database's replication origins to the server, for a database that is about to
 // lose Quorate. An origin that the server has of its own stays as it is, because it may serve another copy of the
 // database. The result says for each of these which position it would have got. The call can be repeated.

@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 )
 
 // An application may call its own objects quorate. Only commands on Quorate's objects are refused.
@@ -43,9 +42,6 @@ func TestObjectsCalledQuorate(t *testing.T) {
 		refused(t, client, "0A000", sql)
 	}
 	// An object that has left the schema is known only once it is hidden from dumps.
-	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelMax); err != nil {
-		t.Fatal(err)
-	}
 	refused(t, client, "0A000", "ALTER TABLE quorate.dropped_objects SET SCHEMA public")
 	refused(t, client, "0A000", "DO $$ BEGIN EXECUTE 'ALTER FUNCTION quo' || 'rate.keyed(oid) SET SCHEMA public'; END $$")
 }

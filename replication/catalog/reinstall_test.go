@@ -53,7 +53,7 @@ func mustOnlyRead(t *testing.T, s *postgres.Server, own *pgx.Conn, shards ...cat
 	postgrestest.Exec(t, own, "SET lock_timeout = '1s'")
 	defer postgrestest.Exec(t, own, "RESET lock_timeout")
 	used := transactionsUsed(t, own, func() {
-		err := errors.Join(catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}), catalog.PlaceShards(ctx(t), own, shards))
+		err := errors.Join(catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}), catalog.PlaceShards(ctx(t), own, shards))
 		if err != nil {
 			t.Errorf("the second installation: %v", err)
 		}
@@ -63,7 +63,7 @@ func mustOnlyRead(t *testing.T, s *postgres.Server, own *pgx.Conn, shards ...cat
 	}
 }
 
-// A sidecar starts while clients hold their locks in a COMMIT that waits for it. Each log level
+// A sidecar starts while clients hold their locks in a COMMIT that waits for it. Each round
 // gets a database with other contents and shards.
 func TestSecondInstallOnlyReads(t *testing.T) {
 	skip.Unless(t, skip.Quick)
@@ -72,11 +72,11 @@ func TestSecondInstallOnlyReads(t *testing.T) {
 	admin := postgrestest.Connect(t, s, "postgres")
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
-	for n, level := range []int{1, catalog.Level, catalog.LevelShards, catalog.LevelShardIndexes, catalog.LevelSameServer, catalog.LevelMax} {
-		t.Run(fmt.Sprint("level_", level), func(t *testing.T) {
-			r := rand.New(rand.NewPCG(seed, uint64(level)))
-			chosen := func() bool { return level == catalog.LevelMax || r.IntN(2) == 0 }
-			database := fmt.Sprint("level_", level)
+	for n, level := range []int{catalog.LevelMin, catalog.LevelMax, catalog.LevelMax, catalog.LevelMin} {
+		t.Run(fmt.Sprintf("level_%d_%d", level, n), func(t *testing.T) {
+			r := rand.New(rand.NewPCG(seed, uint64(n)))
+			chosen := func() bool { return n == 1 || r.IntN(2) == 0 }
+			database := fmt.Sprintf("level_%d_%d", level, n)
 			postgrestest.Exec(t, admin, "CREATE DATABASE "+database)
 			client := postgrestest.Connect(t, s, database)
 			postgrestest.Exec(t, client, "CREATE SCHEMA eu", "CREATE SCHEMA us",
@@ -113,7 +113,7 @@ func TestSecondInstallOnlyReads(t *testing.T) {
 
 			open(t, own, 1)
 			var shards []catalog.Placed
-			if level >= catalog.LevelShards && chosen() {
+			if chosen() {
 				shards = []catalog.Placed{eu, us}
 				place(t, own, shards...)
 				openGate(t, own, eu, 1, 0)

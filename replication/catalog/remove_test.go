@@ -31,7 +31,7 @@ func TestUninstallBesideClients(t *testing.T) {
 	if _, err := catalog.Approach(t.Context(), own); err != nil {
 		t.Fatal(err)
 	}
-	if err := catalog.Install(t.Context(), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+	if err := catalog.Install(t.Context(), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	open(t, own, 1)

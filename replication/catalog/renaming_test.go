@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 )
 
 // Followers would take a new object for the dropped one that an uncommitted value names. So its name is given again only
@@ -16,9 +15,6 @@ func TestNamesOfUncommittedValues(t *testing.T) {
 		"ALTER DEFAULT PRIVILEGES REVOKE USAGE ON TYPES FROM PUBLIC", "REVOKE ALL ON SCHEMA public FROM PUBLIC", "REVOKE ALL ON pg_locks, pg_roles, pg_depend FROM PUBLIC")
 	postgrestest.Exec(t, postgrestest.Connect(t, s, "postgres"), "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE datname = 'template1'")
 	own, client := leader(t, s, "app")
-	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelMax); err != nil {
-		t.Fatal(err)
-	}
 	writer, other := postgrestest.Connect(t, s, "app"), postgrestest.Connect(t, s, "app")
 	postgrestest.Exec(t, writer, "SET lock_timeout = 100", "REVOKE ALL ON DATABASE app FROM PUBLIC", "GRANT CREATE ON DATABASE app TO migrator", "GRANT ALL ON SCHEMA public TO migrator",
 		"CREATE SCHEMA closed", "CREATE TABLE closed.registry (c regclass, t regtype, p regprocedure, n regnamespace)")

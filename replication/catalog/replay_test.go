@@ -192,7 +192,7 @@ func applicationsEventTriggers(t *testing.T, r *regions) {
 	// The sidecar's own commands fire none either: the fence is closed here.
 	postgrestest.Exec(t, r.replayer, "UPDATE quorate.version SET objects = ''")
 	own := sidecarTo(t, r.server, r.follower)
-	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: r.follower}); err != nil {
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: r.follower, Level: catalog.LevelMax}); err != nil {
 		t.Error(err)
 	}
 	if got := query[string](t, own, "SELECT string_agg(evtname || evtenabled::text, ' ' ORDER BY evtname) FROM pg_event_trigger WHERE evtname !~ 'quorate'"); got != "aa_auditA aa_reassignO zz_auditR" {

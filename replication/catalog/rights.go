@@ -36,10 +36,6 @@ func entrust(ctx context.Context, tx pgx.Tx) error {
 	return nil
 }
 
-// LevelPrivateTables is the log level from which on clients may read none of Quorate's tables. Until then a
-// region may return to a version whose fence reads them with the client's rights.
-const LevelPrivateTables = LevelPieces
-
 // setPrivileges gives Quorate's objects exactly the privileges of objects/grants.sql.
 func setPrivileges(ctx context.Context, tx pgx.Tx) error {
 	if _, err := tx.Exec(ctx, "SELECT quorate.set_privileges()"); err != nil {

@@ -8,11 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 	"quorate/replication/globals"
 )
 
@@ -20,18 +18,10 @@ import (
 func TestOnlyChangedRolesAreSent(t *testing.T) {
 	t.Parallel()
 	m := newMirror(t)
-	for _, conn := range []*pgx.Conn{m.own, m.follower} {
-		postgrestest.Exec(t, conn, fmt.Sprint("UPDATE quorate.level SET level = ", catalog.LevelChangedRoles-1))
-	}
 	postgrestest.Exec(t, m.client, "CREATE ROLE tenants")
 	m.addTenants(t, 1, 80)
 	postgrestest.Exec(t, m.client, "ALTER ROLE tenant1 LOGIN")
-	if m.catchUp(t); m.partial > 0 {
-		t.Fatal("a partial State was sent to regions that cannot read it")
-	}
-	for _, conn := range []*pgx.Conn{m.own, m.follower} {
-		postgrestest.Exec(t, conn, fmt.Sprint("UPDATE quorate.level SET level = ", catalog.LevelChangedRoles))
-	}
+	m.catchUp(t)
 	postgrestest.Exec(t, m.client, "ALTER ROLE tenant2 LOGIN")
 	m.catchUp(t)
 	t.Run("generated commands", m.generatedCommands)
@@ -44,7 +34,6 @@ func TestOnlyChangedRolesAreSent(t *testing.T) {
 func TestTrialOfTheSchemaFailsNoSchemaChange(t *testing.T) {
 	t.Parallel()
 	m := newMirror(t)
-	postgrestest.Exec(t, m.own, fmt.Sprint("UPDATE quorate.level SET level = ", catalog.LevelChangedRoles))
 	m.catchUp(t)
 	for i, command := range []string{"CREATE DATABASE app_quorate_try TEMPLATE template0", "DROP DATABASE app_quorate_try"} {
 		postgrestest.Exec(t, m.own, command)

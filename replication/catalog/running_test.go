@@ -16,7 +16,7 @@ func TestRunningTransactions(t *testing.T) {
 	s := postgrestest.Start(t, nil)
 	connect := func() *pgx.Conn { return postgrestest.Connect(t, s, "postgres") }
 	conn := connect()
-	if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "1", Region: "r1", Shard: "main"}); err != nil {
+	if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "1", Region: "r1", Shard: "main", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	// Nothing completes after this transaction has its id, so the writer's id is above the xmax of every snapshot.

@@ -42,19 +42,6 @@ func TestShardIndexes(t *testing.T) {
 	}
 	openGate(t, r.own, apart(eu), 1, 0)
 
-	t.Run("refused while a region may not know them", func(t *testing.T) {
-		if err := catalog.RaiseLevel(ctx(t), r.own, catalog.LevelShards); err != nil {
-			t.Fatal(err)
-		}
-		for _, sql := range []string{"CREATE INDEX ON eu.orders (at)", "DROP INDEX eu.old", "COMMENT ON INDEX eu.old IS 'x'", "REFRESH MATERIALIZED VIEW eu.summary"} {
-			if e := refused(t, r.client, "0A000", sql); !strings.Contains(e.Hint, "migrate eu") {
-				t.Errorf("%s: %s (%s)", sql, e.Message, e.Hint)
-			}
-		}
-	})
-	if err := catalog.RaiseLevel(ctx(t), r.own, catalog.LevelMax); err != nil {
-		t.Fatal(err)
-	}
 	captured(t, r.own)
 	t.Run("refused because main could change what they use", func(t *testing.T) {
 		for sql, want := range map[string]string{

@@ -13,33 +13,6 @@ import (
 	"quorate/tick"
 )
 
-// LevelShards is the log level from which on the log may say where shards are placed. It
-// is written when the first shard beside main is made, so that a cluster without one can
-// go back to a version that does not know it.
-const LevelShards = 3
-
-// LevelPositions is what a region reports that keeps the positions of shards in rows. The log
-// never has this level. Before, a server with default settings had room for the positions of
-// main and four others, and a region with more was out of service.
-const (
-	LevelPositions = 4
-	formerlyMost   = 5
-)
-
-// LevelFor returns the level that every region must report before a database gets its Nth
-// shard, main included.
-func LevelFor(shards int) int {
-	if shards > formerlyMost {
-		return LevelPositions
-	}
-	return LevelShards
-}
-
-// LevelShardIndexes is the log level from which on the log of a shard beside main may have
-// changes of its indexes and materialized views. It is written as soon as there is such a
-// shard and every region can read them.
-const LevelShardIndexes = 5
-
 // Placed is a shard beside main, as this region's database has it.
 type Placed struct {
 	Name    string

@@ -341,48 +341,11 @@ func TestShards(t *testing.T) {
 		}
 	})
 	t.Run("installed again", func(t *testing.T) {
-		if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+		if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 			t.Fatal(err)
 		}
 		if fence := query[string](t, own, "SELECT tgfoid::regprocedure::text FROM pg_trigger WHERE tgrelid = 'eu.orders'::regclass AND tgname = 'quorate_fence'"); fence != "quorate_fence.fence_2()" {
 			t.Errorf("the fence of eu.orders is %s", fence)
 		}
 	})
-}
-
-// A database without shards keeps the version that earlier binaries know. One with the
-// positions of shards has a newer one, which they refuse.
-func TestPositionsRaiseTheVersion(t *testing.T) {
-	t.Parallel()
-	_, own := installed(t)
-	version := func() int { return query[int](t, own, "SELECT max(version) FROM quorate.version") }
-	if got := version(); got != 8 {
-		t.Fatalf("version %d, want 8", got)
-	}
-	if err := catalog.SetPosition(ctx(t), own, "quorate_1_2", 7); err != nil {
-		t.Fatal(err)
-	}
-	if got := version(); got != 9 {
-		t.Fatalf("version %d with positions, want 9", got)
-	}
-	before := query[string](t, own, "SELECT objects FROM quorate.version WHERE version = 9")
-	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
-		t.Fatal(err)
-	}
-	if after := query[string](t, own, "SELECT objects FROM quorate.version ORDER BY version DESC LIMIT 1"); before == "" || after != before {
-		t.Errorf("functions %q were replaced by %q", before, after)
-	}
-	if slot := query[int](t, own, "SELECT slot::int FROM quorate.position"); slot != 7 {
-		t.Errorf("position %d, want 7", slot)
-	}
-}
-
-// While a region runs a version that keeps positions in origins, no more shards are made than
-// that has room for.
-func TestLevelFor(t *testing.T) {
-	for shards, want := range map[int]int{2: catalog.LevelShards, 5: catalog.LevelShards, 6: catalog.LevelPositions, 201: catalog.LevelPositions} {
-		if got := catalog.LevelFor(shards); got != want {
-			t.Errorf("%d shards: level %d, want %d", shards, got, want)
-		}
-	}
 }

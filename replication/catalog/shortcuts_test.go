@@ -122,7 +122,7 @@ func TestDrawsUnderAnOldSnapshot(t *testing.T) {
 // Once the last shard is dropped, a write takes the short cut of the fence again. Its id still names the log.
 func TestDroppedShardCostsNothing(t *testing.T) {
 	t.Parallel()
-	s, own := withTags(t, catalog.LevelMax, true)
+	s, own := withTags(t, true)
 	var told []string
 	client := listening(t, s, &told)
 	writes := func(table string, short bool, slot string) {
@@ -164,7 +164,7 @@ func TestTagOfTheFence(t *testing.T) {
 	for _, shards := range []bool{false, true} {
 		t.Run(fmt.Sprint(shards), func(t *testing.T) {
 			t.Parallel()
-			s, own := withTags(t, catalog.LevelMax, shards)
+			s, own := withTags(t, shards)
 			client, admin := tagged(t, s, 7), postgrestest.Connect(t, s, "postgres")
 			postgrestest.Exec(t, client, "INSERT INTO eu.t VALUES (1)", "SET ROLE app", "INSERT INTO t VALUES (1)", "BEGIN", "INSERT INTO t VALUES (2)")
 			if query[bool](t, admin, "SELECT count(*) > 0 FROM pg_locks WHERE pid = $1 AND relation IN ('quorate.tags_from'::regclass, 'quorate.opening_time'::regclass)", client.PgConn().PID()) {

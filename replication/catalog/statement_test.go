@@ -9,7 +9,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 )
 
 // TestStatementText lists, for each command, the text that is replicated, wherever the
@@ -104,10 +103,7 @@ func TestLongQueryString(t *testing.T) {
 func TestSchemaChangesBesideALockedTable(t *testing.T) {
 	t.Parallel()
 	s := postgrestest.Start(t, nil)
-	own, client := leader(t, s, "beside")
-	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelValues); err != nil {
-		t.Fatal(err)
-	}
+	_, client := leader(t, s, "beside")
 	other := postgrestest.Connect(t, s, "beside")
 	postgrestest.Exec(t, client, "CREATE TABLE away (id int PRIMARY KEY, at timestamptz DEFAULT now(), n int CHECK (n > 0)) PARTITION BY RANGE (id)",
 		"CREATE TABLE away1 PARTITION OF away FOR VALUES FROM (0) TO (1000)", "INSERT INTO away VALUES (1, now(), 1)", "CREATE INDEX ON away (at)",

@@ -20,7 +20,7 @@ func TestGlobalsChangedHereAlone(t *testing.T) {
 	conn := postgrestest.Connect(t, server, "postgres")
 	postgrestest.Exec(t, conn, "CREATE DATABASE app")
 	client := postgrestest.Connect(t, server, "app")
-	if err := catalog.Install(ctx(t), client, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+	if err := catalog.Install(ctx(t), client, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	postgrestest.Exec(t, client, "SET quorate.bookkeeping = on", "CREATE ROLE local", "CREATE ROLE clerk LOGIN PASSWORD 'a'", "CREATE ROLE team", "CREATE ROLE extra",

@@ -52,7 +52,7 @@ func TestSynchronous(t *testing.T) {
 	if err := catalog.WriteIncarnation(ctx(t), own, 7); err != nil {
 		t.Fatal(err)
 	}
-	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	// Ending the waiter makes its row visible: the readers go first.

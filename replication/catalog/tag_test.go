@@ -54,14 +54,11 @@ func (c commits) Entry(_ context.Context, p entry.Payload) (err error) {
 	return err
 }
 
-// withTags returns a server that leads, with a log level for tags and some tables. With shards, those of
+// withTags returns a server that leads, with some tables. With shards, those of
 // schema eu have a log of their own.
-func withTags(t *testing.T, level int, shards bool) (*postgres.Server, *pgx.Conn) {
+func withTags(t *testing.T, shards bool) (*postgres.Server, *pgx.Conn) {
 	t.Helper()
 	s, own := installed(t)
-	if err := catalog.RaiseLevel(ctx(t), own, level); err != nil {
-		t.Fatal(err)
-	}
 	open(t, own, 1)
 	postgrestest.Exec(t, postgrestest.Connect(t, s, "postgres"), "CREATE SCHEMA eu", "CREATE TABLE t (v text)", "CREATE TABLE eu.t (v text)",
 		"CREATE TABLE p (id int) PARTITION BY RANGE (id)", "CREATE TABLE p1 PARTITION OF p DEFAULT", "CREATE MATERIALIZED VIEW m AS SELECT random()",
@@ -102,13 +99,10 @@ func TestEveryEntryHasItsTag(t *testing.T) {
 	idle := []string{"SELECT 1", "RESET ALL", "DELETE FROM %s WHERE false", "SAVEPOINT a; INSERT INTO %s VALUES (1); ROLLBACK TO a",
 		"DO $$ BEGIN INSERT INTO %s VALUES (1); RAISE division_by_zero; EXCEPTION WHEN division_by_zero THEN END $$",
 		`SELECT pg_logical_emit_message(true, 'quorate.tag', '{"mac": "` + strings.Repeat("0", 64) + `", "session": "00000000ff"}')`}
-	for _, c := range []struct {
-		level  int
-		shards bool
-	}{{catalog.LevelTags, false}, {catalog.LevelMax, false}, {catalog.LevelMax, true}} {
-		t.Run(fmt.Sprint(c), func(t *testing.T) {
+	for _, shards := range []bool{false, true} {
+		t.Run(fmt.Sprint("shards ", shards), func(t *testing.T) {
 			t.Parallel()
-			s, own := withTags(t, c.level, c.shards)
+			s, own := withTags(t, shards)
 			tags := []entry.Tag{0, 1, 1<<40 - 1, entry.NewTag()}
 			sessions := []*pgx.Conn{listening(t, s, new([]string))}
 			for _, tag := range tags[1:] {
@@ -164,7 +158,7 @@ func TestEveryEntryHasItsTag(t *testing.T) {
 // A command may commit several transactions, and not all of them are announced.
 func TestCommandsThatCommitHaveTags(t *testing.T) {
 	t.Parallel()
-	s, own := withTags(t, catalog.LevelMax, false)
+	s, own := withTags(t, false)
 	postgrestest.Exec(t, tagged(t, s, 7), "CREATE ROLE other", "CREATE INDEX CONCURRENTLY i ON t (v)", "CREATE ROLE third", "DROP INDEX CONCURRENTLY i", "DISCARD ALL",
 		"DO $$ BEGIN INSERT INTO t VALUES (1); COMMIT; INSERT INTO t VALUES (2); END $$", "SELECT quorate.send('quorate.ddl.builds', '{\"builds\": []}')")
 	got := committedSince(t, own)
@@ -185,62 +179,20 @@ func wantState(t *testing.T, what string, err error, code string) {
 	}
 }
 
-// An entry with a tag would stop regions that cannot read it, and one without would give a wrong verdict.
-func TestTagsNeedTheirLevel(t *testing.T) {
-	t.Parallel()
-	s, own := installed(t)
-	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelTags-1); err != nil {
-		t.Fatal(err)
-	}
-	open(t, own, 1)
-	postgrestest.Exec(t, listening(t, s, new([]string)), "CREATE TABLE t (v text)")
-	_, err := tagged(t, s, 7).Exec(ctx(t), "INSERT INTO t VALUES (1)")
-	wantState(t, "a write with a tag", err, "0A000")
-
-	// Every role can write the message that has no signature.
-	postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('tags', 'pgoutput')")
-	postgrestest.Exec(t, postgrestest.Connect(t, s, "postgres"),
-		"INSERT INTO t SELECT pg_logical_emit_message(true, '"+entry.TagPrefix+"', '00000000ff')")
-	for allowed, want := range map[bool]entry.Tag{false: 0, true: 0xff} {
-		got := commits{}
-		cfg := capture.Config{ReplicationSlot: "tags", Publication: catalog.DefaultPublication, Handler: got, TagsAllowed: func() bool { return allowed }}
-		if err := capture.Peek(ctx(t), own, cfg, nil); err != nil || len(got) != 1 {
-			t.Fatalf("%d entries: %v", len(got), err)
-		}
-		for _, p := range got {
-			if p.Header.Tag != want {
-				t.Errorf("where tags are allowed (%t), a user's message gives the tag %s", allowed, p.Header.Tag)
-			}
-		}
-	}
-}
-
-// While a region may return to the previous version, its WAL has only the message which that version reads.
-// After the upgrade the tag needs no query, in the same term and in the same session.
+// The tag needs no query.
 func TestShortCutOfTag(t *testing.T) {
 	t.Parallel()
-	s, own := withTags(t, catalog.LevelTags, false)
+	s, own := withTags(t, false)
 	client := tagged(t, s, 7)
-	check := func(when string, queries bool, signed, plain int) {
-		t.Helper()
-		postgrestest.Exec(t, client, "BEGIN", "INSERT INTO t VALUES (1)")
-		if got := query[bool](t, client, "SELECT count(*) > 0 FROM pg_locks WHERE pid = pg_backend_pid() AND relation = 'quorate.level'::regclass"); got != queries {
-			t.Errorf("%s: the tag has run a query: %t", when, got)
-		}
-		postgrestest.Exec(t, client, "COMMIT")
-		count := func(prefix string) int {
-			return query[int](t, own, `SELECT count(*)::int FROM pg_logical_slot_peek_binary_changes('tags', NULL, NULL, 'proto_version', '1',
-				'publication_names', 'quorate', 'messages', 'true') WHERE position('`+prefix+`'::bytea IN data) > 0`)
-		}
-		if s, p := count(entry.SignedTagPrefix), count(entry.TagPrefix); s != signed || p != plain {
-			t.Errorf("%s: %d signed and %d plain messages, want %d and %d", when, s, p, signed, plain)
-		}
+	postgrestest.Exec(t, client, "BEGIN", "INSERT INTO t VALUES (1)")
+	if query[bool](t, client, "SELECT count(*) > 0 FROM pg_locks WHERE pid = pg_backend_pid() AND relation = 'quorate.opening_time'::regclass") {
+		t.Error("the tag has run a query")
 	}
-	check("before the upgrade", true, 1, 0)
-	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelMax); err != nil {
-		t.Fatal(err)
+	postgrestest.Exec(t, client, "COMMIT")
+	if sent := query[int](t, own, `SELECT count(*)::int FROM pg_logical_slot_peek_binary_changes('tags', NULL, NULL, 'proto_version', '1',
+		'publication_names', 'quorate', 'messages', 'true') WHERE position('`+entry.TagPrefix+`'::bytea IN data) > 0`); sent != 1 {
+		t.Errorf("%d messages have the tag, want 1", sent)
 	}
-	check("after the upgrade", false, 1, 1)
 
 	// A session that holds only the short cut's lock does not keep the fence open.
 	postgrestest.Exec(t, client, "BEGIN", "SELECT FROM quorate.tags_from")
@@ -261,7 +213,7 @@ func TestNoSecondLife(t *testing.T) {
 	}{{false, "t"}, {true, "t"}, {true, "eu.t"}} {
 		t.Run(fmt.Sprint(c), func(t *testing.T) {
 			t.Parallel()
-			s, own := withTags(t, catalog.LevelMax, c.shards)
+			s, own := withTags(t, c.shards)
 			holder, insert := postgrestest.Connect(t, s, "postgres"), "INSERT INTO "+c.table+" VALUES (1)"
 			postgrestest.Exec(t, holder, "SELECT pg_advisory_lock(1)")
 			simple := func(sql string) func(*pgconn.PgConn) error {

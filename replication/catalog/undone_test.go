@@ -4,17 +4,13 @@ import (
 	"testing"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 )
 
 // Only a transaction that has all three is refused: a schema change that was rolled back, rows, and a name that may pass
 // to another object.
 func TestNameThatPassesAfterARollback(t *testing.T) {
 	t.Parallel()
-	own, client := leader(t, postgrestest.Start(t, nil), "app")
-	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelMax); err != nil {
-		t.Fatal(err)
-	}
+	_, client := leader(t, postgrestest.Start(t, nil), "app")
 	postgrestest.Exec(t, client, "CREATE TYPE mood AS ENUM ('sad', 'calm')", "CREATE TABLE moods (m mood)", "CREATE TABLE other (id int)",
 		"CREATE SCHEMA live", "CREATE SCHEMA staging", "CREATE TABLE staging.loaded (id int)",
 		"CREATE MATERIALIZED VIEW m AS SELECT 1 AS id", "CREATE UNIQUE INDEX ON m (id)",

@@ -19,9 +19,6 @@ import (
 func TestValidityIsSentWhileCommitWaits(t *testing.T) {
 	s := postgrestest.Start(t, map[string]string{"synchronous_commit": "local", "synchronous_standby_names": "absent"})
 	own, client := leader(t, s, "app")
-	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelUnfinished); err != nil {
-		t.Fatal(err)
-	}
 	c := catalog.Committed{Exporter: sidecarTo(t, s, "app"), Importer: own}
 	postgrestest.Exec(t, client, "SET synchronous_commit = local", "CREATE TABLE t (n int)", "INSERT INTO t VALUES (1), (1)")
 	refused(t, client, "23505", "CREATE UNIQUE INDEX CONCURRENTLY sent ON t (n)")

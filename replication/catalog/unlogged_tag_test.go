@@ -12,7 +12,7 @@ import (
 func TestUnloggedWritesGetNoTag(t *testing.T) {
 	t.Parallel()
 	const tag entry.Tag = 7
-	s, own := withTags(t, catalog.LevelMax, false)
+	s, own := withTags(t, false)
 	admin, conn := postgrestest.Connect(t, s, "postgres"), tagged(t, s, tag)
 	postgrestest.Exec(t, admin, "CREATE UNLOGGED TABLE cache (n int)", "CREATE UNLOGGED TABLE parent (n int)", "CREATE TABLE child () INHERITS (parent)",
 		"INSERT INTO child VALUES (1)", "CREATE UNLOGGED TABLE adopts (n int)", "CREATE UNLOGGED TABLE fires (n int)",
@@ -29,7 +29,7 @@ func TestUnloggedWritesGetNoTag(t *testing.T) {
 	// An earlier version gives no table the mark, and takes it from none.
 	postgrestest.Exec(t, own, `UPDATE pg_trigger SET tgnargs = 0, tgargs = '' WHERE tgname = 'quorate_fence' AND tgrelid = 'public.cache'::regclass`,
 		`UPDATE pg_trigger SET tgnargs = 1, tgargs = 'unlogged\000' WHERE tgname = 'quorate_fence' AND tgrelid = 'public.back'::regclass`)
-	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	if got := query[string](t, admin, marks); got != unlogged {

@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 )
 
 // What is done with a command depends on its words. It does not depend on those in comments, constants and quoted
@@ -17,9 +16,6 @@ func TestDecisionsReadOnlyWords(t *testing.T) {
 	t.Parallel()
 	s := postgrestest.Start(t, nil)
 	own, client := leader(t, s, "app")
-	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelMax); err != nil {
-		t.Fatal(err)
-	}
 	postgrestest.Exec(t, client, "CREATE ROLE clerk", "CREATE TABLE t (id int PRIMARY KEY, w text CHECK (w <> ''))", "INSERT INTO t VALUES (1, '1')",
 		"CREATE TABLE keyless (v int)", "CREATE TABLE owned (id int PRIMARY KEY)", "ALTER TABLE owned OWNER TO clerk",
 		"CREATE TABLE days (day date) PARTITION BY RANGE (day)", "CREATE UNLOGGED TABLE passing (f regproc)",

@@ -77,7 +77,7 @@ func TestWornServer(t *testing.T) {
 	t.Run("statements where only ASCII has letters", func(t *testing.T) {
 		postgrestest.Exec(t, postgrestest.Connect(t, s, "postgres"), "CREATE DATABASE ascii TEMPLATE template0 LOCALE 'C'")
 		own := sidecarTo(t, s, "ascii")
-		if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+		if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 			t.Fatal(err)
 		}
 		postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('probe_ascii', 'test_decoding')")

@@ -292,7 +292,7 @@ func TestScriptsLeaveNothingAndWaitForNobody(t *testing.T) {
 	server := postgrestest.Start(t, map[string]string{"autovacuum": "off"})
 	own := catalogtest.Sidecar(t, server, "postgres")
 	postgrestest.Exec(t, own, "CREATE DATABASE plain")
-	if err := catalog.Install(t.Context(), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+	if err := catalog.Install(t.Context(), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	asSidecar := map[string]*pgx.Conn{"postgres": own, "plain": catalogtest.Sidecar(t, server, "plain")}

@@ -38,7 +38,7 @@ func TestAdoption(t *testing.T) {
 			t.Errorf("%s: %q does not end with %q", name, got[name], end)
 		}
 	}
-	must(t, catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}))
+	must(t, catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}))
 	if got := found(); len(got) > 0 {
 		t.Errorf("a database of a cluster has problems: %v", got)
 	}

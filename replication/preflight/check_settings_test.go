@@ -121,7 +121,7 @@ func TestCheckWithoutAlterSystem(t *testing.T) {
 		t.Errorf("commits wait by configuration: %v", problems)
 	}
 	own := sidecar(t, s)
-	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	if err := catalog.EnsureSynchronous(ctx(t), own, "quorate"); err != nil {
@@ -141,7 +141,7 @@ func TestLoginTriggersThatWrite(t *testing.T) {
 	s := postgrestest.Start(t, nil)
 	postgrestest.Since(t, s, 17)
 	own := sidecar(t, s)
-	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	open(t, own, 1)

@@ -46,7 +46,7 @@ func TestHazardsAndTheirFixes(t *testing.T) {
 	t.Parallel()
 	s := postgrestest.Start(t, map[string]string{"wal_level": "logical"})
 	own := sidecar(t, s)
-	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	open(t, own, 1)
@@ -94,7 +94,7 @@ func TestInvalidIndexesOfAFollower(t *testing.T) {
 	t.Parallel()
 	s := postgrestest.Start(t, map[string]string{"wal_level": "logical"})
 	own := sidecar(t, s)
-	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	open(t, own, 1)
@@ -150,7 +150,7 @@ func TestInvalidIndexesOfTheLeader(t *testing.T) {
 		}
 	}
 	told("DROP INDEX CONCURRENTLY eu.t_ccold;", "DROP INDEX CONCURRENTLY public.t_ccnew;") // not installed yet
-	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	open(t, own, 1)

@@ -37,7 +37,7 @@ func installed(t *testing.T) (*postgres.Server, *pgx.Conn) {
 	t.Helper()
 	s := postgrestest.Start(t, nil)
 	own := sidecar(t, s)
-	must(t, catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}))
+	must(t, catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}))
 	return s, own
 }
 

@@ -32,10 +32,8 @@ type site struct {
 	ended   chan error
 }
 
-func newSite(t *testing.T) *site { return newSiteAt(t, catalog.LevelMax) }
-
-func newSiteAt(t *testing.T, level int) *site {
-	p, s := installedAt(t, level)
+func newSite(t *testing.T) *site {
+	p, s := installed(t)
 	x := &site{pair: p, s: s, client: postgrestest.Connect(t, p.server, p.sourceDB), old: postgrestest.Connect(t, p.server, p.sourceDB)}
 	x.restart()
 	ddl := s.cfg.DDL
@@ -467,13 +465,7 @@ func TestAheadHoldsCommand(t *testing.T) {
 // A region that follows again drops what its clients' failed builds have left, because no other
 // region has these indexes. It keeps those that it has sent.
 func TestFormerLeaderDropsFailedBuilds(t *testing.T) {
-	for _, level := range []int{catalog.LevelUnfinished - 1, catalog.LevelUnfinished} {
-		t.Run(fmt.Sprint("level ", level), func(t *testing.T) { formerLeaderDropsFailedBuilds(t, level) })
-	}
-}
-
-func formerLeaderDropsFailedBuilds(t *testing.T, level int) {
-	x := newSiteAt(t, level)
+	x := newSite(t)
 	client, old := postgrestest.Connect(t, x.server, x.destDB), postgrestest.Connect(t, x.server, x.destDB)
 	ballot := int64(1)
 	// led runs statements on the follower while it leads. The last one is a build that outlasts the term.
@@ -515,9 +507,7 @@ func formerLeaderDropsFailedBuilds(t *testing.T, level int) {
 	x.settled()
 
 	led("CREATE UNIQUE INDEX CONCURRENTLY twice ON t (mood)", "ALTER INDEX twice RENAME TO renamed", "CREATE INDEX CONCURRENTLY i ON t (n)")
-	if level >= catalog.LevelUnfinished { // the renaming has sent it, and this test's log goes one way
-		postgrestest.Exec(t, x.target, "SELECT quorate.drop_here('renamed')")
-	}
+	postgrestest.Exec(t, x.target, "SELECT quorate.drop_here('renamed')") // the renaming has sent it, and this test's log goes one way
 	postgrestest.Exec(t, x.target, "REINDEX TABLE t")
 	x.do("TRUNCATE t", "INSERT INTO t (id, mood) VALUES (1, 'calm'), (2, 'calm')")
 	x.catchUp()
@@ -585,10 +575,13 @@ func TestBuildIsOvertaken(t *testing.T) {
 	}
 }
 
-// Below the level at which regions share invalid indexes, a build gives the leader's sidecar nothing to send until its
-// index has become valid without a command in the log.
+// Where the probe table_changes fails, regions share no invalid indexes. Then a build gives the leader's sidecar nothing to send
+// until its index has become valid without a command in the log.
 func TestBuildLeavesGlobalsAtRest(t *testing.T) {
-	x := newSiteAt(t, catalog.LevelUnfinished-1)
+	x := newSite(t)
+	if err := catalog.SetLostFeatures(t.Context(), x.source, map[string]string{"table_changes": "the test says so"}); err != nil {
+		t.Fatal(err)
+	}
 	want := func(changed bool, when string) {
 		t.Helper()
 		if got, err := catalog.GlobalsChanged(t.Context(), x.source); err != nil || got != changed {

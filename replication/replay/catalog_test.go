@@ -18,7 +18,7 @@ func TestInstalledDatabases(t *testing.T) {
 	skip.Unless(t, skip.Quick)
 	p := newPair(t)
 	for conn, region := range map[*pgx.Conn]string{p.source: "r1", p.target: "r2"} {
-		if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "c1", Region: region}); err != nil {
+		if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "c1", Region: region, Level: catalog.LevelMax}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -70,7 +70,7 @@ func passWrapOfOIDs(t *testing.T, p *pair) {
 func TestSchemaChangesReadNoWholeCatalog(t *testing.T) {
 	const first, between, samples = 3, 60, 3
 	const tables = first + between + samples
-	p, s := installedAt(t, catalog.LevelUnfinished)
+	p, s := installed(t)
 	passWrapOfOIDs(t, p)
 	holdOffAutovacuum(t, p, p.sourceDB, true)
 	holdOffAutovacuum(t, p, p.destDB, false) // the first call has locked the catalogs that all databases share

@@ -9,13 +9,12 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 )
 
 // TestOwnersGainNoRights: whatever functions the owner of a table has the server call
 // for its rows, in other regions too they have no more than the owner's rights.
 func TestOwnersGainNoRights(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues)
+	p, s := installed(t)
 	role := "mallory_" + p.sourceDB
 	p.do(`CREATE ROLE `+role+` LOGIN`, `CREATE SCHEMA own AUTHORIZATION `+role)
 	superuser := p.source

@@ -33,6 +33,7 @@ func installed(t testing.TB) (*pair, *Session) {
 	cfg.DDL = func(ctx context.Context, conn *pgx.Conn, content []byte) error {
 		return catalog.ReplayDDL(ctx, conn, content)
 	}
+	cfg.Commands = map[string]func(context.Context, *pgx.Conn, []byte) error{entry.UnfinishedCommand: catalog.ReplayUnfinished}
 	s, err := Connect(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -163,7 +164,7 @@ func inFragments(whole Transaction, size int) Transaction {
 
 // Values that are computed when a command runs are the leader's in every region.
 func TestValuesMadeByCommandsTravel(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues)
+	p, s := installed(t)
 	p.forbidEventTriggers(s)
 	p.carried(s,
 		`CREATE TABLE "User" (id int PRIMARY KEY, v text, CHECK (id > 0))`,

@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 	"quorate/replication/entry"
 )
 
@@ -55,7 +54,7 @@ func (p *pair) writeGenerated(random *rand.Rand, transactions int) {
 
 // TestGeneratedValues: whatever a follower would compute for a stored generated column, it stores the leader's value.
 func TestGeneratedValues(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelAllGenerated)
+	p, s := installed(t)
 	p.carried(s, generatedSetup)
 	for i, shape := range generatedShapes {
 		random := rand.New(rand.NewPCG(1, uint64(i)))
@@ -95,7 +94,7 @@ func withReportsChanged(tx Transaction, change func(message []byte) [][]byte) Tr
 
 // TestReportsMissingOrRepeated: such a report concerns its own row at most, which then has the value that this region computes.
 func TestReportsMissingOrRepeated(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelAllGenerated)
+	p, s := installed(t)
 	p.carried(s, generatedSetup)
 	random := rand.New(rand.NewPCG(2, 0))
 	drop := func(message []byte) [][]byte { return slices.Repeat([][]byte{message}, min(1, random.IntN(4))) }
@@ -126,7 +125,7 @@ func TestReportsMissingOrRepeated(t *testing.T) {
 
 // TestRepairRestoresGeneratedValues: the rows that a repair fetches, and those that it replays, have the leader's values.
 func TestRepairRestoresGeneratedValues(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelAllGenerated)
+	p, s := installed(t)
 	p.do(generatedSetup, "CREATE TABLE t "+strings.ReplaceAll(generatedShapes[1], "LIE", "whim"), "INSERT INTO t (id, v) SELECT i, 'a' FROM generate_series(1, 4) i")
 	p.apply(s, p.transactions())
 	p.do("UPDATE t SET n = 1 WHERE id = 1", "DELETE FROM t WHERE id = 2")
@@ -143,7 +142,7 @@ func TestRepairRestoresGeneratedValues(t *testing.T) {
 
 // TestMergeIntoAParent: the fence does not keep PostgreSQL 15 from computing a column of a row that MERGE inserts.
 func TestMergeIntoAParent(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelAllGenerated)
+	p, s := installed(t)
 	p.carried(s, "CREATE TABLE t (id int, v text, n int, g text GENERATED ALWAYS AS (v) STORED)", "CREATE TABLE heir () INHERITS (t)",
 		"MERGE INTO t USING (SELECT 1 AS id) s ON t.id = s.id WHEN MATCHED THEN UPDATE SET n = 1 WHEN NOT MATCHED THEN INSERT (id, v) VALUES (1, 'a')")
 	if got := one[string](t, p.source, "SELECT t::text FROM t"); got != "(1,a,,a)" {
@@ -153,7 +152,7 @@ func TestMergeIntoAParent(t *testing.T) {
 
 // TestReportsCannotBeForged: a client cannot have the function of the hidden trigger report a row that it has made up.
 func TestReportsCannotBeForged(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelAllGenerated)
+	p, s := installed(t)
 	p.carried(s, "CREATE TABLE t (id int PRIMARY KEY, v text, g text GENERATED ALWAYS AS (upper(v)) STORED)")
 	for _, call := range []string{
 		"SELECT quorate_fence.report_generated('t'::regclass, ROW(1, 'a', 'forged')::t, false)",
@@ -169,7 +168,7 @@ func TestReportsCannotBeForged(t *testing.T) {
 
 // TestSmallUpdateStaysSmall: an update of a counter sends no large value, and a follower writes no more than the row for it.
 func TestSmallUpdateStaysSmall(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelAllGenerated)
+	p, s := installed(t)
 	p.carried(s, `CREATE TABLE t (id int PRIMARY KEY, number int GENERATED ALWAYS AS IDENTITY, title text, body text, views int, score int GENERATED ALWAYS AS (views * 2) STORED,
 			words tsvector GENERATED ALWAYS AS (to_tsvector('english', title || ' ' || body)) STORED) WITH (fillfactor = 30, autovacuum_enabled = off);
 		CREATE INDEX ON t USING gin (words);

@@ -107,7 +107,7 @@ func installedTemplate(t testing.TB, region string) string {
 	postgrestest.Exec(t, postgrestest.Connect(t, s, "postgres"), "CREATE DATABASE "+name)
 	conn := postgrestest.Connect(t, s, name)
 	defer conn.Close(t.Context())
-	if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "c1", Region: region}); err != nil {
+	if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "c1", Region: region, Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	installedTemplates[name] = true

@@ -6,19 +6,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/jackc/pgx/v5"
-
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 )
 
 // sameServer returns installed databases at the level of that name.
 func sameServer(t *testing.T) (*pair, *Session) {
 	t.Helper()
 	p, s := installed(t)
-	for _, conn := range []*pgx.Conn{p.source, p.target} {
-		postgrestest.Exec(t, conn, fmt.Sprint("UPDATE quorate.level SET level = ", catalog.LevelSameServer))
-	}
 	return p, s
 }
 

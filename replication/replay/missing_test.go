@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 )
 
 // soundIndexes fails the test unless each B-tree in schema public of the follower has an entry for each of its rows.
@@ -16,7 +15,7 @@ func (p *pair) soundIndexes() {
 
 // TestIndexOnNewColumn: an index that a command builds on its own new column has the leader's value of that column.
 func TestIndexOnNewColumn(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelMax)
+	p, s := installed(t)
 	p.carried(s, "CREATE EXTENSION amcheck")
 	for _, index := range []string{"PRIMARY KEY (id, at)", "UNIQUE (id) INCLUDE (at)", "EXCLUDE ((at - '2020-01-01Z') WITH =, id WITH =)"} {
 		p.carried(s, "DROP TABLE IF EXISTS prices; CREATE TABLE prices (id int); INSERT INTO prices SELECT generate_series(1, 100)",

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 	"quorate/replication/pgversion"
 )
 
@@ -50,7 +49,7 @@ func TestFunctionsFindNames(t *testing.T) {
 // functions. A user who can create functions there must not be able to make replay call
 // them, even if their argument types match better than those of PostgreSQL's own.
 func TestPlantedFunctionsDoNotRun(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues)
+	p, s := installed(t)
 	p.do(`CREATE FUNCTION plain(t text) RETURNS text LANGUAGE sql IMMUTABLE AS $$ SELECT lower(t) $$`)
 	const raises = ` LANGUAGE plpgsql AS $$ BEGIN RAISE 'a planted function runs as %', current_user; END $$`
 	p.do(`CREATE FUNCTION public.unnest(text[]) RETURNS SETOF text`+raises, `CREATE FUNCTION public.unnest(oid[]) RETURNS SETOF oid`+raises,

@@ -84,13 +84,7 @@ func TestNamesOfTheClient(t *testing.T) {
 
 // A command that an event trigger of the application runs leaves the capture of the commands around it alone.
 func TestCommandsWithinCommands(t *testing.T) {
-	for _, level := range []int{catalog.LevelUnfinished - 1, catalog.LevelUnfinished} {
-		t.Run(fmt.Sprint("level ", level), func(t *testing.T) { commandsWithinCommands(t, level) })
-	}
-}
-
-func commandsWithinCommands(t *testing.T, level int) {
-	p, s := installedAt(t, level)
+	p, s := installed(t)
 	p.agreeAfter(s, p.source,
 		"CREATE SCHEMA shop CREATE TABLE orders (id int) CREATE TABLE stock (id int)",
 		"CREATE TABLE orders_history (id int); CREATE TABLE orders_history_history (id int); CREATE TABLE t (id int, n int); INSERT INTO t VALUES (1, 1), (2, 2)",
@@ -127,9 +121,6 @@ func commandsWithinCommands(t *testing.T, level int) {
 		failsWith(t, p.source, "0A000", "ALTER TABLE "+table+" ADD drawn float8 DEFAULT random()")
 	}
 	p.agreeAfter(s, p.source, "DROP EVENT TRIGGER meddling")
-	if level < catalog.LevelUnfinished {
-		return
-	}
 	// What a trigger does after a drop follows the drop in the log.
 	p.agreeAfter(s, p.source, "DROP EVENT TRIGGER tidy, ending", "CREATE TABLE phoenix (id int); ALTER TABLE t ADD needed int NOT NULL DEFAULT 0; ALTER TABLE t ALTER needed DROP DEFAULT",
 		`CREATE FUNCTION rise() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN
@@ -141,7 +132,7 @@ func commandsWithinCommands(t *testing.T, level int) {
 
 // The names of TOAST tables differ between regions, and no log has a write to a catalog.
 func TestCatalogWritesAreRefused(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelUnfinished)
+	p, s := installed(t)
 	p.agreeAfter(s, p.source, "CREATE TYPE state AS ENUM ('open', 'void'); ALTER TYPE state ADD VALUE 'paid'", "ALTER TYPE state RENAME VALUE 'open' TO 'new'")
 	for _, sql := range []string{"DELETE FROM pg_enum WHERE enumlabel = 'void'", "UPDATE pg_enum SET enumlabel = 'null' WHERE enumlabel = 'void'",
 		"SET session_replication_role = replica; DELETE FROM pg_enum"} {
@@ -161,7 +152,7 @@ func TestCatalogWritesAreRefused(t *testing.T) {
 
 // The script of an extension brings a trigger on drops, and then drops something itself.
 func TestScriptThatWatchesItsOwnDrops(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelUnfinished)
+	p, s := installed(t)
 	name := fmt.Sprint("watchful", os.Getpid())
 	extension(t, p.server, name, map[string]string{"--1.1": `
 		CREATE FUNCTION watch() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END';

@@ -10,7 +10,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 )
 
 var (
@@ -77,7 +76,7 @@ var snapshotPairs = []snapshotPair{
 // TestCommandsWithOldSnapshots: a command above READ COMMITTED either has the same result in the follower, or fails
 // with 40001 and succeeds when it is repeated.
 func TestCommandsWithOldSnapshots(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues)
+	p, s := installed(t)
 	client := postgrestest.Connect(t, p.server, p.sourceDB)
 	for _, pair := range snapshotPairs {
 		if code := p.afterSnapshot(s, client, "REPEATABLE READ", pair); pair.refused && code != "40001" || !pair.refused && code != "" {

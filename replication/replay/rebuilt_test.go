@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 )
 
 // A command whose text the leader has to find, change or complete has the same result on a follower, or fails on the leader.
@@ -64,7 +63,7 @@ func TestCommandsArriveOrAreRefused(t *testing.T) {
 	var s *Session
 	for i, tc := range cases {
 		if p == nil {
-			p, s = installedAt(t, catalog.LevelValues)
+			p, s = installed(t)
 		}
 		passed := t.Run(tc.name, func(t *testing.T) {
 			p.t = t

@@ -41,9 +41,6 @@ func TestSchemaChangesDoNotPileUp(t *testing.T) {
 			}
 			var err error
 			if shared {
-				if err := catalog.KeepPositions(t.Context(), p.target); err != nil {
-					t.Fatal(err)
-				}
 				if cfg.Shared, err = NewShared(cfg); err != nil {
 					t.Fatal(err)
 				}

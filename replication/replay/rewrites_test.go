@@ -44,7 +44,7 @@ func (p *pair) refusal(code, statement string) *pgconn.PgError {
 
 // TestRewrites: the rows of a rewrite travel unless it is proved to give the same everywhere, and are equal either way.
 func TestRewrites(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues)
+	p, s := installed(t)
 	p.carried(s, lies, `CREATE TYPE mood AS ENUM ('a', 'b'); CREATE TYPE "Mood, 2" AS ENUM ('b', 'a'); CREATE TYPE odd AS ENUM ('a', 'b');
 		CREATE FUNCTION odd(text) RETURNS odd LANGUAGE sql IMMUTABLE AS $$SELECT (enum_range(NULL::public.odd))[1 + (public.only_here('') IS NULL)::int]$$;
 		CREATE CAST (text AS odd) WITH FUNCTION odd(text); CREATE DOMAIN positive AS int CHECK (VALUE > 0); CREATE DOMAIN stamped AS text DEFAULT lie('') CHECK (true);
@@ -102,7 +102,7 @@ func TestRewrites(t *testing.T) {
 
 // TestDefaultsThatFailInFollowers: a follower does not need a default whose result it gets from the leader.
 func TestDefaultsThatFailInFollowers(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues)
+	p, s := installed(t)
 	p.carried(s, lies, `CREATE FUNCTION insist(text) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$BEGIN RETURN $1 || 1 / (public.only_here('') IS NULL)::int; END$$`)
 	for _, statement := range []string{
 		`ALTER TABLE t ADD c text DEFAULT insist('a "b", \ ''') NOT NULL, ADD UNIQUE (id, c), ADD d text[] DEFAULT ARRAY[lie('x'), NULL]`,
@@ -129,7 +129,7 @@ func TestDefaultsThatFailInFollowers(t *testing.T) {
 
 // TestRewriteThatCannotFit: such a command fails before it converts a row, and its hint names the way out.
 func TestRewriteThatCannotFit(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues)
+	p, s := installed(t)
 	p.carried(s, `CREATE TABLE t (id int, v text) PARTITION BY HASH (id); CREATE TABLE t0 PARTITION OF t FOR VALUES WITH (MODULUS 2, REMAINDER 0);
 		CREATE TABLE t1 PARTITION OF t FOR VALUES WITH (MODULUS 2, REMAINDER 1); INSERT INTO t SELECT i, repeat('x', 100) FROM generate_series(1, 3000) i; ANALYZE t`)
 	if err := catalog.Publish(t.Context(), p.source, catalog.State{Shard: catalog.DefaultShard, LogRoom: 100_000}); err != nil {
@@ -145,25 +145,9 @@ func TestRewriteThatCannotFit(t *testing.T) {
 	p.carried(s, "DELETE FROM t WHERE id > 100; ALTER TABLE t ALTER v TYPE text USING upper(v)", "VACUUM ANALYZE t", "ALTER TABLE t ALTER v TYPE text USING lower(v)")
 }
 
-// TestValuesBeforeTheirLevel: while a region may be unable to take the leader's values, a command that needs that is refused.
-func TestValuesBeforeTheirLevel(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues-1)
-	p.carried(s, "CREATE TABLE t (id int, v text, g text GENERATED ALWAYS AS (upper(v)) STORED); CREATE TABLE k AS SELECT 1 AS id")
-	if p.sends(s, "INSERT INTO t VALUES (1, 'a')", entry.GeneratedPrefix) {
-		t.Error("a row is reported")
-	}
-	for _, statement := range []string{
-		"ALTER TABLE t ADD r float8 DEFAULT random()", "ALTER TABLE k ADD at timestamptz DEFAULT now() UNIQUE", "CREATE VIEW v AS SELECT 'now'::date",
-	} {
-		p.refusal("0A000", statement)
-	}
-	p.carried(s, "ALTER TABLE k ADD r float8 DEFAULT random(), ADD n text DEFAULT 'a'", "ALTER TABLE k ADD at timestamptz DEFAULT now(), ADD today text DEFAULT 'a'",
-		"CREATE FUNCTION f() RETURNS timestamptz LANGUAGE sql AS $$SELECT now()$$", "COMMENT ON TABLE k IS 'now'")
-}
-
 // TestComputedBounds: a partition has the leader's bound, even if this region's own would overlap another.
 func TestComputedBounds(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues)
+	p, s := installed(t)
 	p.carried(s, lies, `CREATE TABLE t (at date) PARTITION BY RANGE (at); CREATE TABLE "(values)" (LIKE t);
 		CREATE TABLE early PARTITION OF t FOR VALUES FROM (MINVALUE) TO ('2020-04-20')`)
 	p.carried(s, `CREATE TABLE a PARTITION OF t FOR /* values ) */ VALUES FROM (day()) TO ((day() + length(')'))) PARTITION BY LIST (at)`,
@@ -178,7 +162,7 @@ func TestComputedBounds(t *testing.T) {
 
 // TestSecretsStayWithTheSession: a setting's value travels only if a follower has to evaluate it.
 func TestSecretsStayWithTheSession(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues)
+	p, s := installed(t)
 	p.carried(s, "CREATE TABLE t (id int, v text); INSERT INTO t VALUES (1)", "SET app.key = 'sesame'")
 	for _, statement := range []string{
 		"CREATE FUNCTION key() RETURNS text LANGUAGE sql STABLE AS $$SELECT current_setting('app.key')$$",
@@ -194,7 +178,7 @@ func TestSecretsStayWithTheSession(t *testing.T) {
 
 // TestPartitionsByTheHashOfAnEnum: each region has other rows in one such partition, so no command may take it by itself.
 func TestPartitionsByTheHashOfAnEnum(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues)
+	p, s := installed(t)
 	run := func(statements ...string) {
 		t.Helper()
 		p.do(statements...)
@@ -216,7 +200,7 @@ func TestPartitionsByTheHashOfAnEnum(t *testing.T) {
 
 // TestOtherKeysThatDependOnOIDs: a follower finds each row in the partition where its own hash looks for it.
 func TestOtherKeysThatDependOnOIDs(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues)
+	p, s := installed(t)
 	p.do(`CREATE TYPE e AS ENUM ('a', 'b', 'c', 'd', 'e', 'f', 'g', 'h'); CREATE DOMAIN d AS e; CREATE TYPE pair AS (k d, n int)`)
 	for _, label := range "abcdefgh" {
 		p.do("CREATE SEQUENCE " + string(label) + "_seq")
@@ -238,7 +222,7 @@ func TestOtherKeysThatDependOnOIDs(t *testing.T) {
 
 // TestEachTableHasItsOwnPath: the function of one tenant's index does not find another tenant's helper.
 func TestEachTableHasItsOwnPath(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues)
+	p, s := installed(t)
 	if one[bool](t, p.source, "SELECT current_setting('server_version_num')::int >= 170000") {
 		p.refusal("42883", `CREATE FUNCTION a() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 1'; CREATE FUNCTION b(int) RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT a()';
 			CREATE TABLE t (id int); CREATE INDEX ON t (b(id))`)

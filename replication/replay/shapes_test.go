@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 )
 
 // TestGeneratedColumnInTheKey: before PostgreSQL 18 the log has no generated columns,
@@ -56,7 +55,7 @@ func TestHashPartitionsByEnum(t *testing.T) {
 
 // TestKeyDroppedWithItsDomain: the table takes updates afterwards, as on a plain server, and has one identity in all regions.
 func TestKeyDroppedWithItsDomain(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues)
+	p, s := installed(t)
 	p.do("CREATE DOMAIN code AS int; CREATE TABLE t (id code PRIMARY KEY, v int); INSERT INTO t VALUES (1, 1), (2, 2)",
 		"DROP DOMAIN code CASCADE", "UPDATE t SET v = 3 WHERE v = 1", "DELETE FROM t WHERE v = 2")
 	p.apply(s, p.transactions())

@@ -25,13 +25,10 @@ type shards struct {
 
 func newShards(t *testing.T, p *pair, connections int) *shards {
 	t.Helper()
-	if err := catalog.Install(t.Context(), p.target, catalog.Options{ClusterID: "c1", Region: "r2"}); err != nil {
+	if err := catalog.Install(t.Context(), p.target, catalog.Options{ClusterID: "c1", Region: "r2", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	if err := catalog.OpenFence(t.Context(), p.target, catalog.DefaultShard, 1, 1); err != nil { // the tests write there, too
-		t.Fatal(err)
-	}
-	if err := catalog.KeepPositions(t.Context(), p.target); err != nil {
 		t.Fatal(err)
 	}
 	s := &shards{pair: p}

@@ -1,18 +1,15 @@
 package replay
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
 	"testing"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/pgversion"
 )
@@ -41,7 +38,7 @@ var staleShapes = []string{
 
 // TestStaleValues: a follower computes a stored value again exactly where the leader has, although that was not the result of its expression.
 func TestStaleValues(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelAllGenerated)
+	p, s := installed(t)
 	p.carried(s, lies)
 	statements := []string{
 		"UPDATE t SET price = price WHERE SOME", "UPDATE t SET n = n + 1 WHERE SOME", "UPDATE t SET g = DEFAULT WHERE SOME", "UPDATE t SET v = v || 'A' WHERE SOME",
@@ -75,7 +72,7 @@ func TestStaleValues(t *testing.T) {
 
 // TestStaleValuesThatMove: PostgreSQL 15 does not compute a row again that an update moves to another partition.
 func TestStaleValuesThatMove(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelAllGenerated)
+	p, s := installed(t)
 	for _, key := range []string{", PRIMARY KEY (id, place)", ""} {
 		columns := "(id int NOT NULL, place int NOT NULL, price numeric, g numeric(10,2) GENERATED ALWAYS AS (price * 3) STORED" + key + ")"
 		p.replayed(s, "DROP TABLE IF EXISTS t; CREATE TABLE t "+columns+" PARTITION BY LIST (place)", "CREATE TABLE created PARTITION OF t FOR VALUES IN (0)",
@@ -90,7 +87,7 @@ func TestStaleValuesThatMove(t *testing.T) {
 
 // TestProvedValuesAreNotReported: a row that every region computes costs no message.
 func TestProvedValuesAreNotReported(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelAllGenerated)
+	p, s := installed(t)
 	p.carried(s, "CREATE TABLE t "+staleShapes[0])
 	for _, statement := range []string{"INSERT INTO t VALUES (1, 1, 1)", "UPDATE t SET price = 2", "UPDATE t SET n = 2", "UPDATE t SET price = NULL", "DELETE FROM t"} {
 		if p.sends(s, statement, entry.GeneratedPrefix) {
@@ -101,7 +98,7 @@ func TestProvedValuesAreNotReported(t *testing.T) {
 
 // TestReportsFollowTheColumns: whichever command changes a column that a report has, the next row has the leader's values.
 func TestReportsFollowTheColumns(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelAllGenerated)
+	p, s := installed(t)
 	const (
 		columns = "(id int PRIMARY KEY, v text, g text GENERATED ALWAYS AS (lie(v)) STORED)"
 		plain   = "CREATE TABLE t " + columns
@@ -142,7 +139,7 @@ func TestReportsFollowTheColumns(t *testing.T) {
 
 // TestUnknownFormOfAClause: a server that stores an expression in another form gets no trigger that would report something else.
 func TestUnknownFormOfAClause(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelAllGenerated)
+	p, s := installed(t)
 	p.carried(s, "CREATE TABLE t (id int, v text)")
 	const (
 		report = "SELECT quorate.report_clause('t'::regclass, '{1}', '{2}', true, false, NULL)"
@@ -159,43 +156,9 @@ func TestUnknownFormOfAClause(t *testing.T) {
 	}
 }
 
-// TestReportsAcrossTheLevel: the tables that exist get their triggers when the level rises, and a row that was reported before keeps its value.
-func TestReportsAcrossTheLevel(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelAllGenerated-1)
-	p.replayed(s, lies, "CREATE TABLE t "+staleShapes[0], "INSERT INTO t VALUES (1, 1.2345)", "ALTER TABLE t ALTER g TYPE numeric(12,4)",
-		"CREATE TABLE mixed "+strings.ReplaceAll(generatedShapes[0], "LIE", "lie"), "INSERT INTO mixed VALUES (1, 'a', 1)")
-	p.same("mixed")
-	other := postgrestest.Connect(t, p.server, p.sourceDB)
-	if p.major() < 18 {
-		postgrestest.Exec(t, other, "BEGIN; LOCK t")
-		if err := catalog.RaiseLevel(t.Context(), p.source, catalog.LevelAllGenerated); !catalog.IsLocked(err) {
-			t.Fatalf("beside a migration: %v, want a lock that is not available", err)
-		}
-		postgrestest.Exec(t, other, "COMMIT")
-	}
-	postgrestest.Exec(t, other, "BEGIN; INSERT INTO mixed VALUES (2, 'b', 2)")
-	p.raise(s, catalog.LevelAllGenerated)
-	postgrestest.Exec(t, other, "COMMIT")
-	p.replayed(s, "UPDATE t SET price = price")
-	p.same("t", "mixed")
-}
-
-// raise raises the level on the leader, and has the follower replay that.
-func (p *pair) raise(s *Session, level int) {
-	p.t.Helper()
-	s.cfg.States = map[string]func(context.Context, *pgx.Conn, []byte) error{"level": func(ctx context.Context, conn *pgx.Conn, content []byte) error {
-		_, err := catalog.ReplayLevel(ctx, conn, content)
-		return err
-	}}
-	if err := catalog.RaiseLevel(p.t.Context(), p.source, level); err != nil {
-		p.t.Fatal(err)
-	}
-	p.replayed(s)
-}
-
 // TestRowsBesideConstraintsThatAreNotValid: the rows of a rewrite and those of a repair may violate such a constraint.
 func TestRowsBesideConstraintsThatAreNotValid(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelAllGenerated)
+	p, s := installed(t)
 	p.carried(s, "CREATE DOMAIN amount AS int; CREATE TABLE t (id int PRIMARY KEY, author int, n amount, v text); INSERT INTO t VALUES (1, NULL, -1, 'old'), (2, 7, 1, 'new')",
 		"ALTER TABLE t ADD CHECK (v <> 'old') NOT VALID", "ALTER DOMAIN amount ADD CHECK (VALUE > 0) NOT VALID")
 	if p.major() >= 18 {
@@ -221,7 +184,7 @@ func TestRowsBesideConstraintsThatAreNotValid(t *testing.T) {
 
 // TestDefaultsThatWrite: what such a default writes happens once, or the command is refused.
 func TestDefaultsThatWrite(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelAllGenerated)
+	p, s := installed(t)
 	p.carried(s, `CREATE TABLE counter (last int); INSERT INTO counter VALUES (0);
 		CREATE FUNCTION next_number() RETURNS int LANGUAGE sql AS 'UPDATE public.counter SET last = last + 1 RETURNING last';
 		CREATE FUNCTION wrapped() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN public.next_number(); END';

@@ -3,8 +3,6 @@ package replay
 import (
 	"strings"
 	"testing"
-
-	"quorate/replication/catalog"
 )
 
 const timesSchema = `DROP PUBLICATION IF EXISTS recent; DROP SCHEMA IF EXISTS inside CASCADE; DROP SCHEMA public CASCADE; CREATE SCHEMA public;
@@ -81,7 +79,7 @@ const storedExpressions = `SELECT coalesce(string_agg(d, E'\n' ORDER BY d), '') 
 // TestConstantsOfTime: wherever a command stores a constant such as 'now', and however that is written, the follower
 // gets the leader's value.
 func TestConstantsOfTime(t *testing.T) {
-	p, s := installedAt(t, catalog.LevelValues)
+	p, s := installed(t)
 	p.carried(s, "CREATE FOREIGN DATA WRAPPER idle; CREATE SERVER nowhere FOREIGN DATA WRAPPER idle")
 	try := func(commands ...string) {
 		t.Helper()

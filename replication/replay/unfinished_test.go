@@ -2,7 +2,6 @@ package replay
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -23,20 +22,6 @@ var (
 	unfinishedSteps = flag.Int("unfinished.steps", 60, "number of its commands")
 )
 
-// installedAt is installed for a log of some level.
-func installedAt(t testing.TB, level int) (*pair, *Session) {
-	t.Helper()
-	p, s := installed(t)
-	for _, conn := range []*pgx.Conn{p.source, p.target} {
-		if err := catalog.RaiseLevel(t.Context(), conn, level); err != nil {
-			t.Fatal(err)
-		}
-	}
-	p.drop()
-	s.cfg.Commands = map[string]func(context.Context, *pgx.Conn, []byte) error{entry.UnfinishedCommand: catalog.ReplayUnfinished}
-	return p, s
-}
-
 // Transactions for which a concurrent command waits, each in another phase.
 const (
 	aWriter   = "BEGIN; LOCK %s IN ROW EXCLUSIVE MODE"
@@ -51,8 +36,8 @@ type migration struct {
 	client, other *pgx.Conn
 }
 
-func newMigration(t *testing.T, level int) *migration {
-	p, s := installedAt(t, level)
+func newMigration(t *testing.T) *migration {
+	p, s := installed(t)
 	m := &migration{pair: p, s: s, client: postgrestest.Connect(t, p.server, p.sourceDB), other: postgrestest.Connect(t, p.server, p.sourceDB)}
 	role := "migrator_" + p.sourceDB
 	postgrestest.Exec(t, postgrestest.Connect(t, p.server, "postgres"), "CREATE ROLE "+role)
@@ -112,7 +97,7 @@ func (m *migration) run(statements ...string) {
 
 // What an interrupted command leaves reaches the follower before the next command that depends on it, without the sidecar.
 func TestInterruptedCommands(t *testing.T) {
-	m := newMigration(t, catalog.LevelUnfinished)
+	m := newMigration(t)
 	m.run("CREATE TABLE events (day int, v int) PARTITION BY LIST (day); CREATE INDEX ON events (v); CREATE TABLE day1 (LIKE events); INSERT INTO day1 VALUES (1, 1), (1, 1)",
 		"CREATE FUNCTION inner_one(n int) RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT n'; CREATE FUNCTION outer_one(n int) RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT inner_one(n)'",
 		"CREATE TABLE orders (id int PRIMARY KEY, customer int, note text); CREATE INDEX by_customer ON orders (customer); INSERT INTO orders VALUES (1, 1), (2, 1)",
@@ -212,32 +197,10 @@ func TestInterruptedCommands(t *testing.T) {
 	m.run("CREATE TABLE late (LIKE orders INCLUDING INDEXES)")
 }
 
-// What commands have left on the leader alone reaches the follower when the level of the log has risen.
-func TestLeftoversOfAnEarlierLevel(t *testing.T) {
-	m := newMigration(t, catalog.LevelUnfinished-1)
-	m.run("CREATE TABLE events (day int) PARTITION BY LIST (day); CREATE TABLE day1 PARTITION OF events FOR VALUES IN (1); CREATE TABLE t (a int, b int); CREATE INDEX leaving ON t (a)")
-	m.timesOut("CREATE INDEX CONCURRENTLY coming ON t (b)", aWriter, "t")
-	m.timesOut("DROP INDEX CONCURRENTLY leaving", aReader, "t")
-	m.timesOut("ALTER TABLE events DETACH PARTITION day1 CONCURRENTLY", aReader, "events")
-	postgrestest.Exec(t, m.client, "ALTER INDEX coming RENAME TO renamed")
-	if _, err := catalog.SendUnreported(t.Context(), m.source, true, 0); err != nil || m.hasSent(entry.UnfinishedPrefix) {
-		t.Fatalf("something was sent that an earlier version cannot read: %v", err)
-	}
-	if err := catalog.RaiseLevel(t.Context(), m.source, catalog.LevelUnfinished); err != nil {
-		t.Fatal(err)
-	}
-	m.settle("the upgrade")
-	postgrestest.Exec(t, m.source, "SELECT quorate.note_unfinished()")
-	if hidden := one[int](t, m.source, "SELECT count(*) FROM quorate.hide_unfinished()"); hidden > 0 {
-		t.Error("as a follower, the leader would drop an index that all regions have")
-	}
-	m.run("DROP INDEX renamed, leaving", "ALTER TABLE events DETACH PARTITION day1 FINALIZE")
-}
-
 // Whatever is interrupted in whichever phase, and whatever follows it, replay goes on, and the catalogs are equal once
 // the sidecar has looked.
 func TestInterruptedCommandsAtRandom(t *testing.T) {
-	m := newMigration(t, catalog.LevelUnfinished)
+	m := newMigration(t)
 	r := rand.New(rand.NewPCG(*unfinishedSeed, 0))
 	pick := func(from ...string) string { return from[r.IntN(len(from))] }
 	m.run("CREATE TABLE whole (k int, a int, b int) PARTITION BY LIST (k); CREATE INDEX ON whole (a); CREATE TABLE t0 (LIKE whole); CREATE TABLE t1 PARTITION OF whole FOR VALUES IN (1)")

@@ -59,7 +59,7 @@ func TestCreatedWithinExplain(t *testing.T) {
 	if _, err := p.target.Exec(t.Context(), "DELETE FROM early"); err == nil {
 		t.Error("the stand-in has no fence")
 	}
-	if err := catalog.Install(t.Context(), p.source, catalog.Options{ClusterID: "c1", Region: "r1"}); err != nil {
+	if err := catalog.Install(t.Context(), p.source, catalog.Options{ClusterID: "c1", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	p.carried(s, sweep, "UPDATE early SET m = 'down' WHERE g < 9")
@@ -119,7 +119,6 @@ func TestCreatedWithinExplainInShard(t *testing.T) {
 	for _, log := range []string{"main", "eu"} {
 		eu.Apart, eu.Decided = log == "eu", eu.Decided+1
 		for _, conn := range []*pgx.Conn{p.source, p.target} {
-			postgrestest.Exec(t, conn, "UPDATE quorate.level SET level = 6")
 			if err := catalog.PlaceShards(t.Context(), conn, []catalog.Placed{eu}); err != nil {
 				t.Fatal(err)
 			}

@@ -5,13 +5,12 @@ import (
 	"testing"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 )
 
 // ANALYZE holds the same lock as a concurrent command. Its session is not taken for one that builds an index, and so is
 // neither awaited nor ended, whatever comments its text has.
 func TestAnalyzeIsNoConcurrentCommand(t *testing.T) {
-	m := newMigration(t, catalog.LevelUnfinished)
+	m := newMigration(t)
 	m.run("CREATE TABLE t (a int)")
 	const lock = "LOCK t IN SHARE UPDATE EXCLUSIVE MODE"
 	beyondTheView := strings.Repeat("x", 2000) // pg_stat_activity cuts the text off

@@ -6,7 +6,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/replication/catalog"
 	"quorate/replication/pgversion"
 )
 
@@ -78,7 +77,7 @@ func addLoose(ctx context.Context, conn *pgx.Conn, all []Row, names []string) er
 // objects returns the objects of the schema. schema.sql describes the arguments.
 func objects(ctx context.Context, conn *pgx.Conn, names []string, loosely bool) ([]Row, error) {
 	// Without a prepared statement the planner knows the names, and skips the other definitions.
-	rows, err := conn.Query(ctx, catalog.FillLevels(schemaQuery), pgx.QueryExecModeDescribeExec, names, loosely)
+	rows, err := conn.Query(ctx, schemaQuery, pgx.QueryExecModeDescribeExec, names, loosely)
 	if err != nil {
 		return nil, err
 	}

@@ -6,8 +6,6 @@ import (
 	"fmt"
 
 	"github.com/jackc/pgx/v5"
-
-	"quorate/replication/catalog"
 )
 
 // Large objects are compared as two tables: the list with their owners, privileges and comments,
@@ -22,8 +20,7 @@ var errLargeObjectList = errors.New("only the contents of large objects can be r
 // largeObjects returns these tables, if they belong to the shard and there is a large object.
 func largeObjects(ctx context.Context, conn *pgx.Conn, shard string) ([]Table, error) {
 	var compared bool
-	err := conn.QueryRow(ctx, `SELECT $1 IN ('', quorate.shard()) AND l.level >= $2 AND EXISTS (SELECT FROM pg_catalog.pg_largeobject_metadata) FROM quorate.level l`,
-		shard, catalog.LevelSameServer).Scan(&compared)
+	err := conn.QueryRow(ctx, `SELECT $1 IN ('', quorate.shard()) AND EXISTS (SELECT FROM pg_catalog.pg_largeobject_metadata)`, shard).Scan(&compared)
 	if err != nil {
 		return nil, fmt.Errorf("look for large objects: %w", err)
 	}

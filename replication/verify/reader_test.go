@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -15,7 +14,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 )
 
 func readerOf(t *testing.T, conn *pgx.Conn) *Reader {
@@ -161,9 +159,6 @@ func TestReader(t *testing.T) {
 // A seeded region has its definitions from a dump, and the server prints some of them in another way afterwards.
 func TestReaderAfterRestore(t *testing.T) {
 	p := newTwo(t)
-	for _, conn := range []*pgx.Conn{p.here, p.there} {
-		postgrestest.Exec(t, conn, fmt.Sprint("UPDATE quorate.level SET level = ", catalog.LevelMax))
-	}
 	postgrestest.Exec(t, p.here, unprinted...)
 	postgrestest.Exec(t, p.here, "CREATE ROLE restored_a", "CREATE ROLE restored_b",
 		`CREATE TABLE t (id int PRIMARY KEY, name varchar(9), price numeric, at timestamptz, CHECK (id BETWEEN 0 AND 9 AND price > 0),

@@ -15,7 +15,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 )
 
 var (
@@ -206,17 +205,10 @@ func interruptDetach(t *testing.T, conn *pgx.Conn, parent, partition string) {
 	}
 }
 
-func (p *two) setLevel(level int) {
-	for _, conn := range []*pgx.Conn{p.here, p.there} {
-		postgrestest.Exec(p.t, conn, fmt.Sprint("UPDATE quorate.level SET level = ", level))
-	}
-}
-
 // TestGeneratedRepairs generates tables, keys, statistics and differences. Equal tables must be called equal, and
 // others not. No part may take a row from the follower that the leader has, or read past the key's index.
 func TestGeneratedRepairs(t *testing.T) {
 	p := newTwo(t, keyTypes...)
-	p.setLevel(catalog.LevelMax)
 	postgrestest.Exec(t, p.here, "CREATE TYPE rank AS ENUM ('r0', 'r1', 'r2')")
 	postgrestest.Exec(t, p.there, "CREATE TYPE rank AS ENUM ('r2', 'r0', 'r1')")
 	here, there := readerOf(t, p.here), readerOf(t, p.there)
@@ -367,17 +359,6 @@ func TestTablesAndUnfinishedCommands(t *testing.T) {
 		_, err = p.leader.Expand(t.Context(), []string{"public.none"})
 		if _, unknown := errors.AsType[*UnknownTableError](err); !unknown {
 			t.Errorf("an unknown table gives %v", err)
-		}
-	})
-
-	t.Run("older versions get no order that they would misread", func(t *testing.T) {
-		p.setLevel(catalog.LevelUnfinished - 1)
-		if users := p.table("users"); len(users.Key) != 0 || users.Order != nil {
-			t.Errorf("below the level the table is %+v", users)
-		}
-		p.setLevel(catalog.LevelUnfinished)
-		if users := p.table("users"); len(users.Order) != 1 || users.Order[0].Operators[greater] != "public.>" {
-			t.Errorf("at the level the table is %+v", users)
 		}
 	})
 

@@ -15,9 +15,7 @@
 -- a restore, and so seeding, changes in the text of expressions: casts, which move into an array; the names that AS gives,
 -- which constants gain; and parentheses and spaces, because (a AND b) AND c, as BETWEEN makes it, becomes one list.
 -- Options are sorted then, too. What a restore keeps as it is goes through md5, so that nothing of it is left out.
--- Regions of different versions must list the same. So what versions below log level 10 do not list counts from that level on.
-WITH wider AS (SELECT FROM quorate.level l WHERE l.level >= /* catalog.LevelTags */ LIMIT 1), -- without the limit the planner expects hundreds of rows
-home AS (
+WITH home AS (
     SELECT n.oid, n.nspname FROM pg_namespace n
      WHERE n.nspname NOT LIKE 'pg\_%' AND n.nspname NOT IN ('information_schema', 'quorate', 'quorate_fence')),
 member AS (SELECT d.classid, d.objid FROM pg_depend d WHERE d.deptype = 'e'),
@@ -131,7 +129,7 @@ definition(kind, name, of) AS (
     SELECT 'function', p.oid::regprocedure::text, ROW(CASE WHEN p.prokind <> 'a' THEN pg_get_functiondef(p.oid) END, pg_get_userbyid(p.proowner),
            nullif((SELECT array_agg(a::text ORDER BY a::text) FROM unnest(p.proacl) a),
                (SELECT array_agg(a::text ORDER BY a::text) FROM unnest(acldefault('f', p.proowner)) a)), obj_description(p.oid, 'pg_proc'))::text
-           || CASE WHEN EXISTS (SELECT FROM wider) THEN md5(p.prosrc) ELSE '' END
+           || md5(p.prosrc)
       FROM pg_proc p JOIN home h ON h.oid = p.pronamespace
      WHERE NOT EXISTS (SELECT FROM member m WHERE m.classid = 'pg_proc'::regclass AND m.objid = p.oid)
     UNION ALL
@@ -155,19 +153,19 @@ definition(kind, name, of) AS (
       FROM pg_default_acl d LEFT JOIN home h ON h.oid = d.defaclnamespace
     UNION ALL
     SELECT u.kind, u.name, md5(ROW(u.of, pg_get_userbyid(u.owner), ARRAY(SELECT a::text FROM unnest(coalesce(u.acl, acldefault(u.acl_kind, u.owner))) a ORDER BY a::text COLLATE "C"))::text)
-      FROM wider, unprinted u WHERE NOT EXISTS (SELECT FROM member m WHERE m.classid = u.class AND m.objid = u.oid)
+      FROM unprinted u WHERE NOT EXISTS (SELECT FROM member m WHERE m.classid = u.class AND m.objid = u.oid)
     UNION ALL
     SELECT 'published table', format('%s %s', r.name, p.pubname), ROW(pg_get_expr(t.prqual, t.prrelid),
            ARRAY(SELECT a.attname FROM pg_attribute a WHERE a.attrelid = r.oid AND a.attnum = ANY (t.prattrs) ORDER BY 1))::text
-      FROM wider, relation r JOIN pg_publication_rel t ON t.prrelid = r.oid JOIN pg_publication p ON p.oid = t.prpubid WHERE p.pubname <> 'quorate'
+      FROM relation r JOIN pg_publication_rel t ON t.prrelid = r.oid JOIN pg_publication p ON p.oid = t.prpubid WHERE p.pubname <> 'quorate'
     UNION ALL
     SELECT 'column of sequence', r.name, md5(format('%s.%I', d.refobjid::regclass, a.attname))
-      FROM wider, relation r JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = r.oid AND d.refclassid = 'pg_class'::regclass AND d.deptype = 'a'
+      FROM relation r JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = r.oid AND d.refclassid = 'pg_class'::regclass AND d.deptype = 'a'
       JOIN pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid WHERE r.relkind = 'S'
     UNION ALL
     -- Only a cast may tell in the text of a view which of two functions with one name it calls.
     SELECT 'functions of view', r.name, md5(string_agg(DISTINCT d.refobjid::regprocedure::text COLLATE "C", ' ' ORDER BY d.refobjid::regprocedure::text COLLATE "C"))
-      FROM wider, relation r JOIN pg_rewrite w ON w.ev_class = r.oid AND w.rulename = '_RETURN'
+      FROM relation r JOIN pg_rewrite w ON w.ev_class = r.oid AND w.rulename = '_RETURN'
       JOIN pg_depend d ON d.classid = w.tableoid AND d.objid = w.oid AND d.refclassid = 'pg_proc'::regclass AND d.refobjid >= 16384 GROUP BY r.name)
 SELECT ARRAY[d.kind, d.name], hashtextextended(CASE WHEN NOT $2::boolean THEN t.of ELSE translate(
            CASE WHEN t.of NOT LIKE '%::%' AND t.of NOT LIKE '% AS %' THEN t.of ELSE regexp_replace(t.of,

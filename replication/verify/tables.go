@@ -8,7 +8,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"quorate/replication/catalog"
 	"quorate/replication/partitionkey"
 )
 
@@ -30,7 +29,7 @@ func allTables(ctx context.Context, conn *pgx.Conn, shard string) ([]Table, erro
 
 // listTables leaves out large objects. If named has a name, it lists that table at most.
 func listTables(ctx context.Context, conn *pgx.Conn, shard string, named Table) ([]Table, error) {
-	rows, _ := conn.Query(ctx, tablesQuery, pgx.QueryExecModeDescribeExec, shard, named.Schema, named.Name, catalog.LevelUnfinished)
+	rows, _ := conn.Query(ctx, tablesQuery, pgx.QueryExecModeDescribeExec, shard, named.Schema, named.Name)
 	tables, err := pgx.CollectRows(rows, func(r pgx.CollectableRow) (t Table, err error) {
 		err = r.Scan(&t.oid, &t.Schema, &t.Name, &t.Only, &t.Locks, &t.Key, &t.Types, &t.Order)
 		return t, err

@@ -1,5 +1,4 @@
 -- The tables whose rows are compared, with their keys. $1 is a shard, or empty for all. Unless $3 is empty, only the table $2.$3 is listed.
--- $4 is the log level from which on all regions read the field Order of a table.
 --
 -- A partition is a table of its own. The exception is a table that divides its rows by OIDs, as the hash of an enum does: one row lies
 -- in different partitions in two regions, so that only the whole table is equal.
@@ -30,8 +29,7 @@ SELECT c.oid, n.nspname::text, c.relname::text, c.relkind = 'r', c.relkind <> 'm
                       AND y.typcollation IN (0, 'pg_catalog.default'::regcollation, i.indcollation[k]) AS plain) own
      WHERE i.indrelid = c.oid AND i.indisprimary AND i.indisvalid
     -- The index of a key WITHOUT OVERLAPS has no order.
-    HAVING bool_and(o.opcmethod = (SELECT m.oid FROM pg_am m WHERE m.amname = 'btree') AND coalesce(cardinality(op.names), 0) = 5)
-       AND (bool_and(own.plain) OR EXISTS (SELECT FROM quorate.level l WHERE l.level >= $4::int))) key ON true
+    HAVING bool_and(o.opcmethod = (SELECT m.oid FROM pg_am m WHERE m.amname = 'btree') AND coalesce(cardinality(op.names), 0) = 5)) key ON true
  WHERE CASE WHEN c.relkind = 'p' THEN c.oid IN (SELECT relation FROM by_oid)
             ELSE c.relkind IN ('r', 'm') AND c.relpersistence = 'p' AND c.relispopulated END
    AND c.oid NOT IN (SELECT relation FROM below)

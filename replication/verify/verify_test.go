@@ -44,7 +44,7 @@ func newTwo(t *testing.T, both ...string) *two {
 	}
 	postgrestest.Exec(t, p.here, "CREATE TABLE quorate.sent (n serial, content text)", "ALTER FUNCTION quorate.send(text, text) RENAME TO send_to_log",
 		"CREATE FUNCTION quorate.send(text, content text) RETURNS void LANGUAGE sql AS 'INSERT INTO quorate.sent (content) VALUES (content)'",
-		"UPDATE quorate.level SET level = 6", "CREATE OR REPLACE FUNCTION quorate.shard() RETURNS text LANGUAGE sql AS $$ SELECT 'main' $$",
+		"CREATE OR REPLACE FUNCTION quorate.shard() RETURNS text LANGUAGE sql AS $$ SELECT 'main' $$",
 		"SELECT quorate.open_fence('main', 1, 1)")
 	postgrestest.Exec(t, p.here, both...)
 	postgrestest.Exec(t, p.there, both...)
@@ -214,7 +214,7 @@ func TestRepairOfAWideTable(t *testing.T) {
 }
 
 func TestRepairOfAGeneratedColumn(t *testing.T) {
-	p := newTwo(t, fmt.Sprint("UPDATE quorate.level SET level = ", catalog.LevelValues),
+	p := newTwo(t,
 		"CREATE FUNCTION lie(int) RETURNS text LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN current_database(); END'",
 		"CREATE TABLE t (id int PRIMARY KEY, g text GENERATED ALWAYS AS (lie(id)) STORED)", "INSERT INTO t VALUES (1), (2)")
 	repaired := p.repair(p.table("t"), nil)
@@ -443,7 +443,6 @@ func TestSchemaFromLevel10(t *testing.T) {
 		"function public.twice(integer)":          "CREATE OR REPLACE FUNCTION twice(a int) RETURNS int LANGUAGE sql AS 'SELECT a+1*2'",
 		"functions of view public.v":              "CREATE OR REPLACE VIEW v AS SELECT pick(1)",
 	}
-	p.setLevel(catalog.LevelTags)
 	postgrestest.Exec(t, p.here, "CREATE TYPE pg_temp.own AS (a int)", "CREATE CAST (pg_temp.own AS int) WITH INOUT", "GRANT USAGE ON TYPE pair TO PUBLIC",
 		"GRANT USAGE ON FOREIGN SERVER s TO PUBLIC", "REVOKE USAGE ON FOREIGN SERVER s FROM PUBLIC")
 	if got := told(); got != nil {
@@ -452,9 +451,5 @@ func TestSchemaFromLevel10(t *testing.T) {
 	postgrestest.Exec(t, p.there, slices.Collect(maps.Values(changes))...)
 	if got, want := told(), slices.Sorted(maps.Keys(changes)); !slices.Equal(got, want) {
 		t.Errorf("told %q, want %q", got, want)
-	}
-	p.setLevel(catalog.LevelTags - 1)
-	if got := told(); got != nil {
-		t.Errorf("below log level 10, %q differ, which a region of an earlier version does not list", got)
 	}
 }

@@ -3,7 +3,6 @@ package walsend
 import (
 	"encoding/binary"
 	"errors"
-	"strings"
 	"testing"
 	"time"
 
@@ -123,17 +122,6 @@ func TestPublicationsComeAndGo(t *testing.T) {
 	p.exec("DROP OWNED BY " + p.name)
 	p.capture()
 	p.requireFactsInLog()
-}
-
-func TestNoFactsBelowLevel7(t *testing.T) {
-	p := newPublisher(t, "UPDATE quorate.level SET level = 6")
-	p.exec("CREATE TABLE root (id int) PARTITION BY LIST (id)", "CREATE TABLE leaf PARTITION OF root DEFAULT", "CREATE PUBLICATION p FOR TABLE root", "TRUNCATE root")
-	p.capture()
-	for _, item := range p.log.items {
-		if body := string(item.Payload.Body); strings.Contains(body, entry.PublishedPrefix) || strings.Contains(body, entry.TruncatedPrefix) {
-			t.Errorf("slot %d has a message of level 7", item.Slot)
-		}
-	}
 }
 
 func TestTruncatingPartitionsDoesNotTruncateTheRoot(t *testing.T) {

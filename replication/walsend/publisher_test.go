@@ -53,7 +53,7 @@ func newPublisher(t *testing.T, statements ...string) *publisher {
 	postgrestest.Exec(t, admin, "CREATE DATABASE "+p.name)
 	p.own, p.client = p.connect(), p.connect()
 	postgrestest.Exec(t, p.own, "SET application_name = 'quorate'")
-	if err := catalog.Install(t.Context(), p.own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelRecords}); err != nil {
+	if err := catalog.Install(t.Context(), p.own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	p.openTerm()

@@ -64,19 +64,6 @@ func OpenDirectory(cfg *config.Config, id *Identity) (*Directory, error) {
 	return d, nil
 }
 
-// TakeDefaults puts the defaults in force that the cluster was created with.
-func (d *Directory) TakeDefaults(id *Identity) {
-	keep := config.KeepOff
-	switch {
-	case id.KeepsSafely:
-		keep = config.KeepSafe
-	case id.KeepsSessions:
-		keep = config.KeepAlways
-	}
-	d.inForce.KeepSessionsByDefault(keep)
-	d.inForce.SetFoundedAt(id.FoundedAt)
-}
-
 // Take puts the record of a chosen membership in force, unless a newer one is known. An error
 // in saving it leaves it in force.
 func (d *Directory) Take(clusterID uint64, m paxosgroup.Membership) error {

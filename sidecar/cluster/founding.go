@@ -218,7 +218,9 @@ func (m *Member) found(ctx context.Context, id *Identity, probes map[string]*sid
 	origin, logLevel := "", catalog.LevelMax
 	for _, r := range m.cfg.Regions {
 		p := probes[r.Name]
-		logLevel = catalog.LevelAmong(min(logLevel, max(int(p.LogLevelMax), 1)), false)
+		if int(p.LogLevelMax) < catalog.LevelMax {
+			logLevel = catalog.LevelMin
+		}
 		if p.DatabaseProblem != "" {
 			return fmt.Sprintf("region %s: %s", r.Name, p.DatabaseProblem), nil
 		}
@@ -232,11 +234,7 @@ func (m *Member) found(ctx context.Context, id *Identity, probes map[string]*sid
 	}
 	own := Identity{
 		Cluster: m.cfg.Cluster, Region: m.cfg.Region, ReplicaID: 1, Origin: origin,
-		Life: sidecarpb.Life_LIFE_PREPARED, LogLevel: logLevel, ReadOnlyDefault: true,
-		KeepsSessions: logLevel >= catalog.LevelTags, KeepsSafely: logLevel >= catalog.LevelResults, // else a member would not store that
-	}
-	if logLevel >= catalog.LevelFoundedAt {
-		own.FoundedAt = logLevel
+		Life: sidecarpb.Life_LIFE_PREPARED, LogLevel: logLevel,
 	}
 	if id != nil { // a coordinator that was interrupted continues what it began
 		own.ClusterID = id.ClusterID
@@ -247,12 +245,6 @@ func (m *Member) found(ctx context.Context, id *Identity, probes map[string]*sid
 	}
 	first := firstMembership(m.cfg)
 	if m.cfg.ClusterRecord {
-		if logLevel < catalog.LevelRecords {
-			return "cluster_record needs a newer sidecar in some region: install this version everywhere", nil
-		}
-		if m.cfg.EnforcePgHBA && logLevel < catalog.LevelAdmission {
-			return "enforce_pg_hba needs a newer sidecar in some region: install this version everywhere", nil
-		}
 		first.Record = config.NewRecord(m.cfg.Regions, m.cfg.Shared()).Encode()
 	}
 	own.Membership = paxosgroup.EncodeMembership(first)
@@ -276,8 +268,8 @@ func (m *Member) found(ctx context.Context, id *Identity, probes map[string]*sid
 		}
 		callCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		_, err = c.Prepare(callCtx, &sidecarpb.PrepareRequest{
-			Cluster: m.cfg.Cluster, ClusterId: own.ClusterID, ReplicaId: uint32(i + 1), Membership: own.Membership, Origin: origin, LogLevel: uint32(logLevel), ReadOnlyDefault: own.ReadOnlyDefault,
-			KeepsSessions: own.KeepsSessions, KeepsSafely: own.KeepsSafely, FoundedAt: uint32(own.FoundedAt),
+			Cluster: m.cfg.Cluster, ClusterId: own.ClusterID, ReplicaId: uint32(i + 1), Membership: own.Membership, Origin: origin, LogLevel: uint32(logLevel),
+			ReadOnlyDefault: true, KeepsSessions: true, KeepsSafely: true, FoundedAt: catalog.LevelMin,
 		})
 		cancel()
 		if err != nil {
@@ -331,8 +323,7 @@ func (m *Member) joinRunning(ctx context.Context) (string, error) {
 			}
 			joining := &Identity{
 				Cluster: m.cfg.Cluster, ClusterID: reply.ClusterId, Region: m.cfg.Region, ReplicaID: paxosgroup.ReplicaID(reply.ReplicaId),
-				Life: sidecarpb.Life_LIFE_JOINING, Membership: reply.Membership, Founded: true, ReadOnlyDefault: reply.ReadOnlyDefault,
-				KeepsSessions: reply.KeepsSessions, KeepsSafely: reply.KeepsSafely, FoundedAt: int(reply.FoundedAt),
+				Life: sidecarpb.Life_LIFE_JOINING, Membership: reply.Membership, Founded: true,
 			}
 			for _, p := range reply.Predecessors {
 				joining.Predecessors = append(joining.Predecessors, Predecessor{ClusterID: p.ClusterId, ReplicasBelow: paxosgroup.ReplicaID(p.ReplicasBelow)})

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc"
 
 	"quorate/paxosgroup"
-	"quorate/replication/catalog"
 	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/status/admin"
@@ -64,25 +63,6 @@ func TestFilesTellGatewaysFromLearners(t *testing.T) {
 	cfg, _ := withGateway(t)
 	if got := regionKinds(cfg); !slices.Equal(got, []string{"voter", "voter", "voter", "gateway"}) {
 		t.Errorf("the kinds are %v", got)
-	}
-}
-
-func TestGatewayNeedsItsLogLevel(t *testing.T) {
-	cfg, m := withGateway(t)
-	config.NewDirectory(cfg).Set(recordIn(t, m))
-	level := catalog.LevelGateways - 1
-	records := NewRecords(&Reconfigurer{cfg: cfg}, nil, Region{Status: func() admin.RegionStatus { return admin.RegionStatus{LogLevel: level} }})
-	record := recordIn(t, m)
-	invite(record, m, "r4", config.KindVoter)
-	if err := records.checkGateways(record); err != nil {
-		t.Errorf("without a new gateway: %v", err)
-	}
-	invite(record, m, "g2", config.KindGateway)
-	if err := records.checkGateways(record); err == nil || !strings.Contains(err.Error(), "region g2 cannot be a gateway yet: the log level is 8, and gateways need 9") {
-		t.Errorf("below the level: %v", err)
-	}
-	if level++; records.checkGateways(record) != nil {
-		t.Errorf("at the level: %v", records.checkGateways(record))
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/peer"
+	"quorate/replication/catalog"
 	"quorate/replication/durable"
 	"quorate/replication/entry"
 	"quorate/sidecar/cluster/role"
@@ -29,18 +30,8 @@ type Identity struct {
 	Life       sidecarpb.Life       `json:"life"`
 	Membership []byte               `json:"membership"` // the first one, or that of the entry that added this replica
 	Origin     string               `json:"origin"`     // when the cluster was created: the region whose database the others started from
-	// LogLevel is the log level from the cluster's first entry on; 0 means 1.
+	// LogLevel is the log level with which the cluster was created; 0 in members that joined later.
 	LogLevel int `json:"log_level,omitempty"`
-	// ReadOnlyDefault is the default of postgres.default_read_only in this cluster.
-	// Clusters created before that setting existed have false.
-	ReadOnlyDefault bool `json:"read_only_default,omitempty"`
-	// KeepsSessions and KeepsSafely are the default of gateway.keep_sessions in this cluster:
-	// safe with both, always with the first, and off in clusters created before that setting existed.
-	KeepsSessions bool `json:"keeps_sessions,omitempty"`
-	KeepsSafely   bool `json:"keeps_safely,omitempty"`
-	// FoundedAt is the log level at which the cluster was created, in members that joined later too. It selects the
-	// defaults that an upgrade must not change. It is 0 in clusters that were created below level 15.
-	FoundedAt int `json:"founded_at,omitempty"`
 	// Founded: the region's first database was set up, or none was needed because the
 	// region starts from an image.
 	Founded bool `json:"founded"`
@@ -119,7 +110,13 @@ func LoadIdentity(dir string) (*Identity, error) {
 
 // save writes the identity durably.
 func (id *Identity) save(dir string) error {
-	b, err := json.MarshalIndent(id, "", "  ")
+	// A region may return to release 0.9, which takes today's defaults only with these fields.
+	b, err := json.MarshalIndent(struct {
+		*Identity
+		ReadOnlyDefault bool `json:"read_only_default"`
+		KeepsSafely     bool `json:"keeps_safely"`
+		FoundedAt       int  `json:"founded_at"`
+	}{id, true, true, catalog.LevelMin}, "", "  ")
 	if err != nil {
 		return err
 	}

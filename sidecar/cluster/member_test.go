@@ -122,7 +122,7 @@ func (s *servingStub) AddReplica(_ context.Context, region string) (paxosgroup.R
 	return 4, paxosgroup.Membership{Members: []paxosgroup.Member{{ID: 1, Region: "r1", Kind: paxosgroup.Voter}}, NextID: 5}, nil
 }
 func (s *servingStub) RegionStatus() admin.RegionStatus {
-	return admin.RegionStatus{LogLevel: catalog.Level}
+	return admin.RegionStatus{LogLevel: catalog.LevelMax}
 }
 func (s *servingStub) ApplyMembers(context.Context, bool) ([]string, error) { return nil, nil }
 func (s *servingStub) LowestBase() (paxosgroup.Base, error)                 { return paxosgroup.Base{}, nil }

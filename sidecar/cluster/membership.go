@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"quorate/paxosgroup"
-	"quorate/replication/catalog"
 	"quorate/sidecar/host/config"
 )
 
@@ -192,15 +191,6 @@ func IsGateway(cfg *config.Config, m paxosgroup.Member) bool {
 func OwnIsGateway(cfg *config.Config, m paxosgroup.Membership) bool {
 	own := slices.DeleteFunc(slices.Clone(m.All()), func(x paxosgroup.Member) bool { return x.Region != cfg.Region })
 	return len(own) > 0 && !slices.ContainsFunc(own, func(x paxosgroup.Member) bool { return m.Votes(x.ID) || !IsGateway(cfg, x) })
-}
-
-// CheckGatewayLevel refuses a gateway while some sidecar may be too old to know that kind. It
-// would take the gateway for a voter with a database.
-func CheckGatewayLevel(region string, level int) error {
-	if level >= catalog.LevelGateways {
-		return nil
-	}
-	return fmt.Errorf("region %s cannot be a gateway yet: the log level is %d, and gateways need %d: upgrade the sidecars of all regions first", region, level, catalog.LevelGateways)
 }
 
 // MemberKind names a kind that the group knows.

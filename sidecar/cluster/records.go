@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/paxosgroup"
-	"quorate/replication/catalog"
 	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/status/admin"
@@ -152,9 +151,6 @@ func (r *Records) Propose(ctx context.Context, req *sidecarpb.ProposeRecordReque
 		if was := r.members.cfg.Record(); record.Settings.EnforcePgHBA == nil && was != nil && was.Settings.EnforcePgHBA != nil {
 			record.Settings.EnforcePgHBA = new(false)
 		}
-		if err := errors.Join(r.checkGateways(record), r.checkAdmission(record)); err != nil {
-			return plan{}, err
-		}
 		p, err := planChange(r.members.cfg, now, record)
 		if err != nil {
 			return p, err
@@ -162,27 +158,6 @@ func (r *Records) Propose(ctx context.Context, req *sidecarpb.ProposeRecordReque
 		err = r.checkRegions(ctx, now, &p, record)
 		return p, err
 	})
-}
-
-// checkGateways refuses a record with a new gateway that the log level does not allow.
-func (r *Records) checkGateways(record *config.Record) error {
-	for _, region := range record.Regions {
-		if region.Region().IsGateway() && r.members.cfg.Record().Region(region.Name) == nil {
-			return CheckGatewayLevel(region.Name, r.region.Status().LogLevel)
-		}
-	}
-	return nil
-}
-
-// checkAdmission refuses to turn enforce_pg_hba on while a region could not uphold it.
-func (r *Records) checkAdmission(record *config.Record) error {
-	if was := r.members.cfg.Record(); !record.Settings.Enforces() || was != nil && was.Settings.Enforces() {
-		return nil
-	}
-	if level := r.region.Status().LogLevel; level < catalog.LevelAdmission {
-		return fmt.Errorf("the log level is %d, and enforce_pg_hba needs %d: upgrade the sidecars of all regions first", level, catalog.LevelAdmission)
-	}
-	return nil
 }
 
 var errBusy = status.Error(codes.Aborted, "another change of the membership is not done yet: see paxosctl member list, and repeat the command")
@@ -338,9 +313,6 @@ func (r *Records) Adopt(ctx context.Context, req *sidecarpb.AdoptRequest) (*side
 		if now.Record != "" {
 			return p, nil
 		}
-		if level := r.region.Status().LogLevel; level < catalog.LevelRecords {
-			return p, fmt.Errorf("the log level is %d, and a cluster record needs %d: upgrade the sidecars of all regions first", level, catalog.LevelRecords)
-		}
 		files, err := r.readFiles(ctx)
 		if err != nil {
 			return p, err
@@ -349,7 +321,7 @@ func (r *Records) Adopt(ctx context.Context, req *sidecarpb.AdoptRequest) (*side
 		if err != nil {
 			return p, err
 		}
-		if err := errors.Join(c.cfg.CheckRecord(record), r.checkGateways(record), r.checkAdmission(record)); err != nil {
+		if err := c.cfg.CheckRecord(record); err != nil {
 			return p, err
 		}
 		p.next.Record = record.Encode()

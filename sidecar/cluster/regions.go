@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/paxosgroup"
-	"quorate/replication/catalog"
 	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/host/credentials"
@@ -45,8 +44,7 @@ type Regions struct {
 type leading struct {
 	region  string
 	at      time.Time
-	refused string // why its messages are refused here; empty: not known
-	removed bool   // this region is no member there
+	removed bool // this region is no member there
 }
 
 // leadingFor is how long such an answer counts. The regions are asked about once a second.
@@ -99,7 +97,7 @@ func (r *Regions) Ask(ctx context.Context, region string, clusterID uint64) admi
 func (r *Regions) note(region string, clusterID uint64, reply *sidecarpb.RegionReply, err error) (s admin.RegionStatus) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	refused, removed := "", len(reply.GetMembers()) > 0 && !slices.Contains(reply.GetMembers(), r.cfg.Region)
+	removed := len(reply.GetMembers()) > 0 && !slices.Contains(reply.GetMembers(), r.cfg.Region)
 	switch refuses := status.Code(err) == codes.PermissionDenied; {
 	case refuses && r.unlisted == "": // the same is named as long as it refuses, so that HEALTH does not change
 		r.unlisted = region
@@ -109,7 +107,7 @@ func (r *Regions) note(region string, clusterID uint64, reply *sidecarpb.RegionR
 	defer func() {
 		r.now[region] = s
 		if s.Leads() && s.LeaseLeft > 0 {
-			r.lead = leading{region, time.Now(), refused, removed}
+			r.lead = leading{region, time.Now(), removed}
 		} else if r.lead.region == region {
 			r.lead = leading{}
 		}
@@ -134,10 +132,6 @@ func (r *Regions) note(region string, clusterID uint64, reply *sidecarpb.RegionR
 	}
 	s = statusOf(reply)
 	s.Name = region
-	if theirs := time.Duration(reply.LeaseDurationNs); s.LogLevelMax < catalog.LevelRecords && theirs != r.cfg.Consensus.LeaseDuration {
-		refused = fmt.Sprintf("consensus.lease_duration is %v there and %v here: it must be the same in all regions until all are upgraded", theirs, r.cfg.Consensus.LeaseDuration)
-		s.Healthy, s.Health, s.Problems = false, refused, health.Kinds{health.LeaseDiffers}
-	}
 	r.last[region] = s
 	return s
 }
@@ -226,8 +220,6 @@ func (r *Regions) Leaderless() string {
 		return fmt.Sprintf("no leader known: region %s refuses this region, which its region.yaml does not list. If this region was removed from the cluster, %s", r.unlisted, tidy)
 	case time.Since(r.lead.at) > leadingFor:
 		return "no leader known: there is none, or this region is cut off or was removed from the cluster"
-	case r.lead.refused != "":
-		return fmt.Sprintf("no leader known, although region %s leads: %s", r.lead.region, r.lead.refused)
 	}
 	if r.lead.removed {
 		return fmt.Sprintf("this region was removed from the cluster, which region %s leads: %s", r.lead.region, tidy)

@@ -79,8 +79,7 @@ func (m *Member) Prepare(_ context.Context, req *sidecarpb.PrepareRequest) (*sid
 		}
 		return &Identity{
 			Cluster: req.Cluster, ClusterID: req.ClusterId, Region: m.cfg.Region, ReplicaID: paxosgroup.ReplicaID(req.ReplicaId),
-			Life: sidecarpb.Life_LIFE_PREPARED, Membership: req.Membership, Origin: req.Origin, LogLevel: int(req.LogLevel), ReadOnlyDefault: req.ReadOnlyDefault,
-			KeepsSessions: req.KeepsSessions, KeepsSafely: req.KeepsSafely, FoundedAt: int(req.FoundedAt),
+			Life: sidecarpb.Life_LIFE_PREPARED, Membership: req.Membership, Origin: req.Origin, LogLevel: int(req.LogLevel),
 		}, nil
 	})
 	if err != nil {
@@ -135,13 +134,7 @@ func (m *Member) Join(ctx context.Context, req *sidecarpb.JoinRequest) (*sidecar
 	if err != nil {
 		return nil, err
 	}
-	own := s.RegionStatus()
-	if own.Leads() && m.cfg.Record() == nil && m.cfg.ListsGateway(req.Region) { // a record was checked when it was changed
-		if err := CheckGatewayLevel(req.Region, own.LogLevel); err != nil {
-			return nil, status.Error(codes.FailedPrecondition, err.Error())
-		}
-	}
-	if own.LogLevel > max(int(req.LogLevelMax), 1) {
+	if int(req.LogLevelMax) < catalog.LevelMax && !(s.RegionStatus().LogLevel < catalog.LevelMax) {
 		return nil, status.Errorf(codes.FailedPrecondition, "the sidecar of region %s is too old to read this cluster's log: install the version that the other regions run", req.Region)
 	}
 	replica, members, err := s.AddReplica(ctx, req.Region)
@@ -149,8 +142,8 @@ func (m *Member) Join(ctx context.Context, req *sidecarpb.JoinRequest) (*sidecar
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
 	reply := &sidecarpb.JoinReply{
-		ClusterId: id.ClusterID, ReplicaId: uint32(replica), Membership: paxosgroup.EncodeMembership(members), ReadOnlyDefault: id.ReadOnlyDefault,
-		KeepsSessions: id.KeepsSessions, KeepsSafely: id.KeepsSafely, FoundedAt: uint32(id.FoundedAt),
+		ClusterId: id.ClusterID, ReplicaId: uint32(replica), Membership: paxosgroup.EncodeMembership(members),
+		ReadOnlyDefault: true, KeepsSessions: true, KeepsSafely: true, FoundedAt: catalog.LevelMin,
 	}
 	for _, p := range id.AllPredecessors() {
 		reply.Predecessors = append(reply.Predecessors, &sidecarpb.Predecessor{ClusterId: p.ClusterID, ReplicasBelow: uint32(p.ReplicasBelow)})

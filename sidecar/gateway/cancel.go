@@ -52,7 +52,7 @@ func newSessions(region int, limits config.Gateway) *sessions {
 	return &sessions{region: uint32(region), limits: limits, last: binary.BigEndian.Uint32(b[:]), all: map[keyDigest]*session{}, hosts: map[string]int{}}
 }
 
-// add gives a session its cancel key; process 0 asks for a number that older gateways can route. It returns an
+// add gives a session its cancel key; process is that of its server session. It returns an
 // error if there are too many sessions.
 func (s *sessions) add(one *session, process, minor uint32) error {
 	size := shortSecretBytes
@@ -161,12 +161,4 @@ func (g *Gateway) cancelHere(ctx context.Context, key pgwire.CancelKey) (found b
 		s.mu.Lock()
 	}
 	return true
-}
-
-// clientProcess returns the process number for the client of a server session; see sessions.add.
-func (g *Gateway) clientProcess(b *routing.Backend) uint32 {
-	if shards := g.leaders.Joined(); shards != nil && shards.Upgraded() {
-		return b.Key.Process
-	}
-	return 0
 }

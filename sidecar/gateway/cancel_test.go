@@ -36,10 +36,8 @@ func keyOf(conn *pgx.Conn) pgwire.CancelKey {
 	return pgwire.CancelKey{Process: conn.PgConn().PID(), Secret: string(conn.PgConn().SecretKey())}
 }
 
-// A driver knows the server's process number, unless older gateways need one that names the region. Cancel
-// requests work through every region either way, also after a move.
+// A driver knows the server's process number. Cancel requests work through every region, also after a move.
 func testProcessNumbers(t *testing.T, all *regions) {
-	defer all.set(func() { all.mixed = false })
 	defer all.elect("r1")
 	cancelled := func(conn *pgx.Conn, leader, want string, cancel func(admin *pgx.Conn)) {
 		t.Helper()
@@ -56,37 +54,29 @@ func testProcessNumbers(t *testing.T, all *regions) {
 			t.Errorf("process %d: %v, want %s", conn.PgConn().PID(), err, want)
 		}
 	}
-	for _, mixed := range []bool{false, true} {
-		all.set(func() { all.mixed = mixed })
-		for i, from := range all.names {
-			all.elect("r1")
+	for _, from := range all.names {
+		all.elect("r1")
+		conn := connect(t, all.dsn(from, "client:secret", ""))
+		key := keyOf(conn)
+		for function, want := range map[string]string{"pg_cancel_backend": "57014", "pg_terminate_backend": refusal.CodeAdminShutdown} {
 			conn := connect(t, all.dsn(from, "client:secret", ""))
-			key := keyOf(conn)
-			if mixed && int(key.Process>>sessionBits) != i {
-				t.Errorf("an older gateway would not find process %d in %s", key.Process, from)
-			}
-			if !mixed {
-				for function, want := range map[string]string{"pg_cancel_backend": "57014", "pg_terminate_backend": refusal.CodeAdminShutdown} {
-					conn := connect(t, all.dsn(from, "client:secret", ""))
-					cancelled(conn, "r1", want, func(admin *pgx.Conn) {
-						postgrestest.Exec(t, admin, fmt.Sprintf("SELECT %s(%d)", function, conn.PgConn().PID()))
-					})
-				}
-			}
-			if all.gateways[from].sessions.find(pgwire.CancelKey{Process: key.Process, Secret: "none"}) != nil {
-				t.Error("the process number is enough to cancel")
-			}
-			for _, leader := range all.names {
-				if leader != "r1" {
-					all.transfer(t, "r1", leader, false)
-					_ = port(t, conn)
-				}
-				for _, through := range all.gateways {
-					cancelled(conn, leader, "57014", func(*pgx.Conn) { through.cancel(t.Context(), key) })
-				}
-			}
-			conn.Close(t.Context())
+			cancelled(conn, "r1", want, func(admin *pgx.Conn) {
+				postgrestest.Exec(t, admin, fmt.Sprintf("SELECT %s(%d)", function, conn.PgConn().PID()))
+			})
 		}
+		if all.gateways[from].sessions.find(pgwire.CancelKey{Process: key.Process, Secret: "none"}) != nil {
+			t.Error("the process number is enough to cancel")
+		}
+		for _, leader := range all.names {
+			if leader != "r1" {
+				all.transfer(t, "r1", leader, false)
+				_ = port(t, conn)
+			}
+			for _, through := range all.gateways {
+				cancelled(conn, leader, "57014", func(*pgx.Conn) { through.cancel(t.Context(), key) })
+			}
+		}
+		conn.Close(t.Context())
 	}
 
 	// A witness gives out such numbers at any log level. The index is that of its file, so after a change of

@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -9,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/refusal"
@@ -113,21 +111,12 @@ func askChoice(conn io.ReadWriter) (string, error) {
 	return rows[0][0], nil
 }
 
-// failoverError returns gateway.failover_error, or the cluster's default.
-func (g *Gateway) failoverError() config.FailoverError {
-	byDefault := config.FailoverSerialization
-	if g.cfg.Region.FoundedAt() >= catalog.LevelConnectionErrors {
-		byDefault = config.FailoverConnection
-	}
-	return cmp.Or(g.cfg.Region.Gateway.FailoverError, byDefault)
-}
-
 // endsWithTransaction ends a session whose transaction the log does not have. Programs recognize a lost connection by
-// the class of its error, and a crashed server never sends class 40. So only those get 40001 that are known to expect it.
+// the class of its error, and a crashed server never sends class 40. So only a session that has chosen always gets 40001.
 func (r *recovery) endsWithTransaction(why error) *refusal.Error {
 	const changed = "terminating connection because the leader has changed"
 	because := fmt.Sprintf("The session does not go on, because %v.", why)
-	if r.keep != config.KeepAlways && r.gateway.failoverError() == config.FailoverConnection {
+	if r.keep != config.KeepAlways {
 		return refusal.New(refusal.CodeConnectionFailure, changed).Settled(r.transaction, false).Because(because)
 	}
 	return &refusal.Error{Code: refusal.CodeSerializationFailure, Message: changed + "; the transaction was not committed",

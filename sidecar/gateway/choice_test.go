@@ -21,7 +21,10 @@ import (
 
 // Each way to choose has an idle session, and one in a transaction.
 func testKeptChoices(t *testing.T, s *keptScene) {
-	defer s.keepByDefault(config.KeepAlways)
+	scenes := map[config.Keep]*keptScene{config.KeepAlways: s}
+	for _, keep := range []config.Keep{"", config.KeepOff} {
+		scenes[keep] = startKept(t, func(c *Config) { c.Region.Gateway.KeepSessions = keep })
+	}
 	const reset = "ALTER ROLE client RESET ALL; ALTER DATABASE app RESET quorate.keep_session"
 	defer postgrestest.Exec(t, s.admin, reset)
 	type choice struct {
@@ -33,7 +36,7 @@ func testKeptChoices(t *testing.T, s *keptScene) {
 		database, role string
 		choices        []choice
 	}{
-		{config.KeepSafe, "", "", []choice{{"", "", config.KeepSafe}, {"options=-cquorate.keep_session%3DAlways", "", config.KeepAlways}, {"quorate.keep_session=off", "", config.KeepOff},
+		{"", "", "", []choice{{"", "", config.KeepSafe}, {"options=-cquorate.keep_session%3DAlways", "", config.KeepAlways}, {"quorate.keep_session=off", "", config.KeepOff},
 			{"", "SET quorate.keep_session = always", config.KeepAlways}, {"", "SET quorate.keep_session = off", config.KeepOff}, {"", "SET quorate.keep_session = maybe", config.KeepOff},
 			{"", "SET quorate.keep_session = always; RESET ALL", config.KeepSafe}}},
 		{config.KeepOff, "", "", []choice{{"", "", config.KeepOff}, {"quorate.keep_session=safe", "", config.KeepSafe}}},
@@ -41,7 +44,7 @@ func testKeptChoices(t *testing.T, s *keptScene) {
 		{config.KeepAlways, "off", "", []choice{{"", "", config.KeepOff}, {"quorate.keep_session=always", "", config.KeepAlways}}},
 		{config.KeepAlways, "", "maybe", []choice{{"", "", config.KeepOff}}},
 	} {
-		s.keepByDefault(round.gateway)
+		s := scenes[round.gateway]
 		postgrestest.Exec(t, s.admin, reset)
 		for of, value := range map[string]string{"DATABASE app": round.database, "ROLE client": round.role} {
 			if value != "" {

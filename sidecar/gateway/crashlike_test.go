@@ -11,9 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/host/config"
 	"quorate/test/skip"
 )
 
@@ -137,47 +135,38 @@ func (c *lossyConversation) checkLostID(last string, wrote bool) {
 	}
 }
 
-// 40001 ends a session only where its program may rely on that: under always, and in an upgraded cluster until its operator
-// chooses otherwise.
+// 40001 ends a session only where its program may rely on that: under always.
 func TestFailoverErrorIsChosen(t *testing.T) {
 	skip.Unless(t, skip.Long)
 	t.Parallel()
-	s := startKept(t, func(c *Config) {
-		if c.Region.Region == "r1" {
-			c.Region.Gateway.FailoverError = config.FailoverConnection
-		}
-	})
+	s := startKept(t)
 	const temporary = "CREATE TEMP TABLE mine ()"
-	for _, foundedAt := range []int{0, catalog.LevelConnectionErrors} {
-		s.foundAt(foundedAt)
-		byDefault := map[bool]string{true: "40001", false: "08007"}[foundedAt == 0]
-		cases := []struct{ gateway, keep, state, want string }{
-			{"r2", "safe", "", byDefault}, {"r2", "safe", temporary, byDefault}, {"r1", "safe", "", "08007"},
-			{"r1", "always", temporary, "40001"}, {"r1", "safe", "SET quorate.keep_session = always;" + temporary, "40001"},
-			{"r1", "always", "SET quorate.keep_session = safe;" + temporary, "08007"},
-		}
-		var clients []*rawClient
-		for _, c := range cases {
-			client := newRawClient(t, s.dsn(c.gateway, "client:secret", "quorate.keep_session="+c.keep))
-			t.Cleanup(func() { client.conn.Close() })
-			client.ask(c.state)
-			clients = append(clients, client)
-		}
-		s.awaitRead()
-		for _, client := range clients {
-			client.ask("BEGIN; INSERT INTO written VALUES (1)")
-		}
-		reached := s.link.arm(-1) // A session that cannot be kept learns its outcome only if a request is open.
-		for _, client := range clients {
-			client.send(&pgproto3.Query{String: "COMMIT"})
-		}
-		<-reached
-		s.awaitSessions(func(one *session) bool { return one.track.Due() })
-		s.failOver(false)
-		for i, c := range cases {
-			if got, _ := clients[i].answer(); len(got) == 0 || !strings.HasPrefix(got[len(got)-1], "FATAL "+c.want) {
-				t.Errorf("%v in a cluster of level %d gets %q", c, foundedAt, got)
-			}
+	cases := []struct{ gateway, keep, state, want string }{
+		{"r2", "safe", "", "08007"}, {"r2", "safe", temporary, "08007"}, {"r1", "safe", "", "08007"},
+		{"r1", "always", temporary, "40001"}, {"r1", "safe", "SET quorate.keep_session = always;" + temporary, "40001"},
+		{"r1", "always", "SET quorate.keep_session = safe;" + temporary, "08007"},
+	}
+	var clients []*rawClient
+	for _, c := range cases {
+		client := newRawClient(t, s.dsn(c.gateway, "client:secret", "quorate.keep_session="+c.keep))
+		t.Cleanup(func() { client.conn.Close() })
+		client.ask(c.state)
+		clients = append(clients, client)
+	}
+	s.awaitRead()
+	for _, client := range clients {
+		client.ask("BEGIN; INSERT INTO written VALUES (1)")
+	}
+	reached := s.link.arm(-1) // A session that cannot be kept learns its outcome only if a request is open.
+	for _, client := range clients {
+		client.send(&pgproto3.Query{String: "COMMIT"})
+	}
+	<-reached
+	s.awaitSessions(func(one *session) bool { return one.track.Due() })
+	s.failOver(false)
+	for i, c := range cases {
+		if got, _ := clients[i].answer(); len(got) == 0 || !strings.HasPrefix(got[len(got)-1], "FATAL "+c.want) {
+			t.Errorf("%v gets %q", c, got)
 		}
 	}
 }

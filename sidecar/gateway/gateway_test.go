@@ -48,7 +48,6 @@ type election struct {
 	terms   map[string]uint64 // counts the elections and placements of each shard
 
 	unconfirmed uint64                      // the transaction that no majority has
-	mixed       bool                        // some regions have older sidecars
 	confirmed   func(context.Context) error // what Confirmed does; nil: nothing
 
 	behind atomic.Bool // replay does not show the newest commits
@@ -162,12 +161,6 @@ func (standing) NoteAnswer(string, wait.Answer, time.Duration) {}
 func (s standing) Departures() uint64 { return s.returns.Load() }
 
 func (s standing) Returned(string) uint64 { return s.returns.Load() }
-
-func (s standing) Upgraded() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return !s.mixed
-}
 
 func (s standing) Unconfirmed(xids []uint64) bool {
 	s.mu.Lock()

@@ -17,7 +17,6 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/paxosgroup"
-	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/sqlnotice"
 	"quorate/sidecar/gateway/routing"
@@ -40,22 +39,6 @@ type keptScene struct {
 	logged uint64 // the highest transaction id in the log
 
 	answers map[uint64][]byte // that the last failover has put into the log, by transaction
-
-	directories []*config.Directory // of the gateways
-}
-
-// keepByDefault changes the choice of the sessions that make none, also while the gateways run.
-func (s *keptScene) keepByDefault(keep config.Keep) {
-	for _, d := range s.directories {
-		d.KeepSessionsByDefault(keep)
-	}
-}
-
-// foundAt changes the log level at which the cluster was created, also while the gateways run.
-func (s *keptScene) foundAt(logLevel int) {
-	for _, d := range s.directories {
-		d.SetFoundedAt(logLevel)
-	}
 }
 
 func startKept(t *testing.T, change ...func(*Config)) *keptScene {
@@ -77,13 +60,10 @@ func startKept(t *testing.T, change ...func(*Config)) *keptScene {
 			t.Fatal(err)
 		}
 		t.Cleanup(db.Close)
-		c.Database = db
+		c.Database, c.Region.Gateway.KeepSessions = db, config.KeepAlways
 		for _, f := range change {
 			f(c)
 		}
-		s.directories = append(s.directories, config.NewDirectory(c.Region))
-		s.keepByDefault(config.KeepAlways)
-		s.foundAt(catalog.LevelMax)
 	})
 	s.admin = postgrestest.Connect(t, s.servers["r1"], "app")
 	postgrestest.Exec(t, s.admin, "CREATE TABLE written (n int, by text DEFAULT current_setting('application_name'), tag text DEFAULT current_setting('quorate.tag', true), id xid8 DEFAULT pg_current_xact_id())",

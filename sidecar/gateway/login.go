@@ -155,7 +155,7 @@ func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, 
 			return nil, err
 		}
 	}
-	if err := g.sessions.add(s, g.clientProcess(b), min(pgwire.NewestMinor, c.packet.Minor())); err != nil {
+	if err := g.sessions.add(s, b.Key.Process, min(pgwire.NewestMinor, c.packet.Minor())); err != nil {
 		b.Close()
 		return nil, err
 	}

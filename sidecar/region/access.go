@@ -81,16 +81,12 @@ func (c *connection) SetReadOnlyDefault(ctx context.Context, se *shard.Session, 
 		return nil // another shard has set it; each time all sessions of the server read their settings again
 	}
 	defer func() { c.readOnly.set, c.readOnly.on = err == nil, on }()
-	id, _ := c.member.Current()
-	ours := id.ReadOnlyDefault
-	if given := c.cfg.Postgres.DefaultReadOnly; given != nil {
-		ours = *given
-	}
+	given := c.cfg.Postgres.DefaultReadOnly
 	return se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		if at := c.readOnly.loadedAt.Load(); at != nil {
 			catalog.NoteLoaded(conn, *at)
 		}
-		if !ours {
+		if given != nil && !*given {
 			return catalog.LeaveReadOnlyDefault(ctx, conn)
 		}
 		return catalog.SetReadOnlyDefault(ctx, conn, on)

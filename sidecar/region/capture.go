@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"quorate/replication/capture"
-	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/wal"
 	"quorate/sidecar/cluster/ledger"
@@ -50,10 +49,9 @@ func (r *Region) noteHoldup(h capture.Holdup) {
 func (r *Region) Entry(ctx context.Context, p entry.Payload) error {
 	r.mu.Lock()
 	s, term, times := r.shards.OfGroup(r.ledger.Capturing.Of.Group), r.ledger.Capturing.Term, r.receiving
-	level, begin, page := r.logLevel, r.ledger.Capturing.LSN, r.carried.walPage
+	begin, page := r.ledger.Capturing.LSN, r.carried.walPage
 	r.mu.Unlock()
-	p.Header.HasOrigin = p.Header.HasOrigin && level >= catalog.LevelOrigins
-	if p.Header.Tag != 0 && level >= catalog.LevelResults {
+	if p.Header.Tag != 0 {
 		if r.result != nil {
 			p.Result = r.result(p.Header.Tag, p.Header.Xid)
 		}

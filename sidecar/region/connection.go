@@ -55,8 +55,7 @@ type connection struct {
 	member   *cluster.Member
 	done     chan struct{} // closed when it has ended
 
-	repaired    bool // the last connection has repaired the database, and this one has not closed it since; under accessMu
-	levelAgreed int  // every member supports it, although the database may not say so yet; under mu
+	repaired bool // the last connection has repaired the database, and this one has not closed it since; under accessMu
 
 	wal wal.Tail // read once for roles and for sequences
 

@@ -249,12 +249,10 @@ func (v *vetter) round(ctx context.Context) (done bool, err error) {
 		return false, err
 	}
 	v.suspects = waiting // the others are visible, and in any state that is sent
-	term, follows, replicated := v.standing()
+	term, follows := v.standing()
 	err = v.conn.region.health.Watch(ctx, health.Vetting, func(ctx context.Context) (err error) {
 		health.WaitFor(ctx, "PostgreSQL to show the roles, settings and databases that a commit has changed", vetWithin)
 		switch {
-		case !replicated:
-			done = true
 		case !term.IsZero():
 			done, err = v.replicate(ctx, term)
 		case follows:
@@ -270,18 +268,18 @@ func (v *vetter) round(ctx context.Context) (done bool, err error) {
 	return done, err
 }
 
-// standing returns the term in which roles and settings can be sent, whether the region follows
-// another one instead, and whether the log carries them at all.
-func (v *vetter) standing() (term paxosgroup.Ballot, follows, replicated bool) {
+// standing returns the term in which roles and settings can be sent, and whether the region follows
+// another one instead.
+func (v *vetter) standing() (term paxosgroup.Ballot, follows bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.conn.sendsGlobalsIn(), v.conn.main.Settled() && v.conn.main.Proposing().IsZero(), v.conn.region.logLevel >= 2
+	return v.conn.sendsGlobalsIn(), v.conn.main.Settled() && v.conn.main.Proposing().IsZero()
 }
 
 // sendsGlobalsIn returns the term in which roles and settings can be sent; zero if there is
 // none. The caller holds mu.
 func (c *connection) sendsGlobalsIn() paxosgroup.Ballot {
-	if (c.main.FenceOpen() || c.region.carried.draining) && !c.main.Account().Unproposed && c.region.logLevel >= 2 {
+	if (c.main.FenceOpen() || c.region.carried.draining) && !c.main.Account().Unproposed {
 		return c.main.Proposing()
 	}
 	return paxosgroup.Ballot{}

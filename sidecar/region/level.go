@@ -13,10 +13,9 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
 	"quorate/sidecar/cluster"
+	"quorate/sidecar/host/config"
 	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/sidecar/shard/database"
-	"quorate/sidecar/status/admin"
-	"quorate/sidecar/status/fanout"
 	"quorate/sidecar/status/health"
 	"quorate/tick"
 )
@@ -36,15 +35,14 @@ func (c *connection) raiseLevel(ctx context.Context) error {
 		c.mu.Unlock()
 		waits := ""
 		if leads && level < catalog.LevelMax {
-			readers := c.readers(ctx)
-			to := catalog.LevelAmong(readers.all(), level >= catalog.LevelShards)
-			if to > level {
-				// A migration may hold a table whose triggers change with the level.
-				if err := c.raiseLevelTo(ctx, level, to); err != nil && !catalog.IsLocked(err) {
+			behind := c.membersBehind(ctx)
+			if len(behind) == 0 {
+				// A migration may hold an object that changes with the level.
+				if err := c.recordLevel(ctx); err != nil && !catalog.IsLocked(err) {
 					return endOf(ctx, err)
 				}
 			}
-			waits = readers.awaited(level)
+			waits = awaitedGateways(c.cfg, behind)
 		}
 		c.region.health.Set(health.LogLevel, health.Of(waits, "apt install ./quorate_VERSION_amd64.deb && systemctl restart quorate"))
 		select {
@@ -55,16 +53,18 @@ func (c *connection) raiseLevel(ctx context.Context) error {
 	}
 }
 
-func (c *connection) raiseLevelTo(ctx context.Context, from, to int) error {
+// recordLevel writes the newest level to the database, and so to the log.
+func (c *connection) recordLevel(ctx context.Context) error {
 	conn, err := c.server.Connect(ctx, purpose.Level)
 	if err != nil {
 		return err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	if err := c.recordLevel(ctx, conn, to); err != nil {
+	if err := catalog.RaiseLevel(ctx, conn, catalog.LevelMax); err != nil {
 		return err
 	}
-	c.log.Info("log format upgraded: every region supports the new one", "old_level", from, "level", to)
+	c.mu.Update(func() { c.region.logLevel = catalog.LevelMax })
+	c.log.Info("log format upgraded: every region supports the new one", "old_level", catalog.LevelMin, "level", catalog.LevelMax)
 	return nil
 }
 
@@ -73,14 +73,14 @@ func (c *connection) raiseLevelTo(ctx context.Context, from, to int) error {
 func (c *connection) followLevel(ctx context.Context, d *database.Database) error {
 	for known := 0; !d.IsFirst() && known < catalog.LevelMax; {
 		c.mu.Lock()
-		level, leads := c.region.logLevel, c.main.Writable()
+		due := c.main.Writable() && !(c.region.logLevel < catalog.LevelMax)
 		c.mu.Unlock()
-		if known == 0 || leads && known < level {
+		if known == 0 || due {
 			err := d.Periodic(ctx, func(conn *pgx.Conn) (err error) {
-				if known, err = catalog.ReadLevel(ctx, conn); err != nil || !leads || known >= level {
-					return err
+				if known, err = catalog.ReadLevel(ctx, conn); err == nil && due && known < catalog.LevelMax {
+					err = catalog.RaiseLevel(ctx, conn, catalog.LevelMax)
 				}
-				return catalog.RaiseLevel(ctx, conn, level)
+				return err
 			})
 			if err != nil && !pgsession.Lost(err) && !catalog.IsLocked(err) {
 				return endOf(ctx, err)
@@ -95,107 +95,36 @@ func (c *connection) followLevel(ctx context.Context, d *database.Database) erro
 	return nil
 }
 
-// recordLevel writes a level that every member supports to the database, and so to the log.
-func (c *connection) recordLevel(ctx context.Context, conn *pgx.Conn, level int) error {
-	c.mu.Update(func() { c.levelAgreed = max(c.levelAgreed, level) })
-	if err := catalog.RaiseLevel(ctx, conn, level); err != nil {
-		return err
-	}
-	c.mu.Update(func() { c.region.logLevel = max(c.region.logLevel, level) })
-	return nil
-}
-
-// tagsAllowed reports whether every member reads entries with tags. It is true before the database lets a
-// transaction write one, because a tag that is dropped would give a wrong verdict.
-func (c *connection) tagsAllowed() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return max(c.region.logLevel, c.levelAgreed) >= catalog.LevelTags
-}
-
-// knownLevel returns the log level. A gateway has no database that says it, but none becomes a
-// member below catalog.LevelGateways. The caller holds mu.
-func (r *Region) knownLevel() int {
-	if r.cfg.Own().IsGateway() {
-		return catalog.LevelGateways
-	}
-	return r.logLevel
-}
-
-// reader is another member, with the log level that it is known to support.
-type reader struct {
-	region  string
-	gateway bool
-	level   int
-}
-
-type readers []reader
-
-// readers asks the other members.
-func (c *connection) readers(ctx context.Context) readers {
-	members, answers := c.askMembers(ctx)
-	return c.readersOf(members, answers)
-}
-
-// askMembers returns a member of each other region, and the answers in the same order.
-func (c *connection) askMembers(ctx context.Context) (members []paxosgroup.Member, _ fanout.Answers[admin.RegionStatus]) {
+// membersBehind returns a member of each other region that does not answer, or cannot read the newest level.
+func (c *connection) membersBehind(ctx context.Context) (behind []paxosgroup.Member) {
+	var members []paxosgroup.Member
 	var regions []string
 	for _, m := range c.main.Group().Status().Membership.All() {
 		if m.Region != c.cfg.Region && !slices.Contains(regions, m.Region) {
 			members, regions = append(members, m), append(regions, m.Region)
 		}
 	}
-	return members, c.region.others.AskEach(ctx, regions, c.region.clusterID)
-}
-
-// readersOf takes what askMembers returns. A region that does not answer may run any version. A gateway
-// that does not answer is taken to read the present level: it keeps that from rising, and nothing else.
-func (c *connection) readersOf(members []paxosgroup.Member, answers fanout.Answers[admin.RegionStatus]) (all readers) {
-	c.mu.Lock()
-	present := c.region.logLevel
-	c.mu.Unlock()
-	for i, m := range members {
-		r := reader{region: m.Region, gateway: cluster.IsGateway(c.cfg, m), level: 1}
-		if there := &answers.All[i]; there.Err == nil {
-			r.level = there.Value.LogLevelMax
-		} else if r.gateway {
-			r.level = max(present, 1)
-		}
-		all = append(all, r)
-	}
-	return all
-}
-
-// all returns the level that every member supports.
-func (rs readers) all() int {
-	level := catalog.LevelMax
-	for _, r := range rs {
-		level = min(level, r.level)
-	}
-	return level
-}
-
-// below lists the members that are not known to support a level.
-func (rs readers) below(level int) (regions []string) {
-	for _, r := range rs {
-		if r.level < level {
-			regions = append(regions, r.region)
+	for i, there := range c.region.others.AskEach(ctx, regions, c.region.clusterID).All {
+		if there.Err != nil || there.Value.LogLevelMax < catalog.LevelMax {
+			behind = append(behind, members[i])
 		}
 	}
-	return regions
+	return behind
 }
 
-// awaited is what HEALTH says of the members that keep the log at a level; empty if that is not worth telling.
-// Gateways are named because their machines are easily forgotten, or gone for good.
-func (rs readers) awaited(level int) string {
-	if behind := rs.below(catalog.Level); level < catalog.Level && len(behind) > 0 {
-		return "some statements are refused and roles are not replicated until the sidecars of these regions are upgraded and answer: " + strings.Join(behind, ", ")
+// awaitedGateways is what HEALTH says of the members that keep the log at its level. It names only gateways, because their
+// machines are easily forgotten, or gone for good.
+func awaitedGateways(cfg *config.Config, behind []paxosgroup.Member) string {
+	var names []string
+	for _, m := range behind {
+		if cluster.IsGateway(cfg, m) {
+			names = append(names, m.Region)
+		}
 	}
-	gateways := slices.DeleteFunc(slices.Clone(rs), func(r reader) bool { return !r.gateway })
-	if behind := gateways.below(level + 1); len(behind) > 0 {
-		return fmt.Sprintf("the log level stays at %d until these gateways are upgraded and answer, or are removed: %s", level, strings.Join(behind, ", "))
+	if len(names) == 0 {
+		return ""
 	}
-	return ""
+	return fmt.Sprintf("the log level stays at %d until these gateways are upgraded and answer, or are removed: %s", catalog.LevelMin, strings.Join(names, ", "))
 }
 
 // applyLevel applies a log level that another region's leader has written.
@@ -206,23 +135,4 @@ func (c *connection) applyLevel(ctx context.Context, conn *pgx.Conn, content []b
 	}
 	c.mu.Update(func() { c.region.logLevel = max(c.region.logLevel, level) })
 	return nil
-}
-
-// RequireLevel implements shard.Connection.
-func (c *connection) RequireLevel(ctx context.Context, level int) error {
-	members, answers := c.askMembers(ctx)
-	old := c.readersOf(members, answers).below(level)
-	if len(old) > 0 {
-		old = c.readersOf(members, answers.Again(ctx)).below(level)
-	}
-	if len(old) > 0 {
-		return fmt.Errorf("regions %s do not answer, or run a version that knows no shards or not so many: start or upgrade them first", strings.Join(old, ", "))
-	}
-	return nil
-}
-
-// RaiseLevelForShards implements shard.Connection.
-func (c *connection) RaiseLevelForShards(ctx context.Context) error {
-	level := max(catalog.LevelAmong(c.readers(ctx).all(), true), catalog.LevelShards) // raiseLevel does the rest after an upgrade
-	return c.recordLevel(ctx, c.ctl, level)
 }

@@ -8,7 +8,6 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/capture"
-	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/internals"
 	"quorate/sidecar/host/config"
@@ -21,16 +20,10 @@ import (
 // Piece implements capture.Pieces.
 func (r *Region) Piece(ctx context.Context, schema string, p entry.Payload) (uint64, error) {
 	r.mu.Lock()
-	s, allowed := r.shards.Directory().LogOf(schema), r.piecesAllowed()
+	s := r.shards.Directory().LogOf(schema)
 	r.mu.Unlock()
-	if !allowed {
-		return 0, nil
-	}
 	return s.ProposePiece(ctx, p)
 }
-
-// piecesAllowed reports whether every region reads pieces. The caller holds mu.
-func (r *Region) piecesAllowed() bool { return r.logLevel >= catalog.LevelPieces }
 
 // Continues implements capture.Pieces.
 func (r *Region) Continues(attempt uint64) bool {
@@ -70,13 +63,8 @@ func (c *connection) streamingConfig(d *database.Database) streaming.Config {
 		Slot: d.SlotName(), Brake: c.cfg.Capture.Brake != config.BrakeOff, Health: c.region.health, Log: d.Log,
 		Streams:      c.cfg.Capture.Streaming && !c.probed.Failed(internals.WALSequences),
 		DecodesAgain: func(reason capture.Reason) { c.region.metrics.decodedAgain.WithLabelValues(string(reason)).Inc() },
-		Allowed: func() bool {
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			return c.region.piecesAllowed()
-		},
-		Backlog: func(now time.Time) streaming.Backlog { return streaming.Backlog(meter.Measure(c.shards, now)) },
-		Braked:  c.region.noteBraked,
+		Backlog:      func(now time.Time) streaming.Backlog { return streaming.Backlog(meter.Measure(c.shards, now)) },
+		Braked:       c.region.noteBraked,
 		Upkeep: func(ctx context.Context) {
 			if !d.IsFirst() { // once is enough for all logs
 				return
@@ -92,11 +80,8 @@ func (c *connection) streamingConfig(d *database.Database) streaming.Config {
 	}
 }
 
-// fitBrakes gives the tables the brake of large transactions, if the settings ask for that. It waits for the log
-// level, because until then an earlier release may get the database back, which does not know that trigger.
+// fitBrakes gives the tables the brake of large transactions, if the settings ask for that.
 func (c *connection) fitBrakes(ctx context.Context, d *database.Database) error {
-	if c.mu.Await(ctx, c.region.piecesAllowed) == nil {
-		streaming.FitBrakes(ctx, c.streamingConfig(d))
-	}
+	streaming.FitBrakes(ctx, c.streamingConfig(d))
 	return nil
 }

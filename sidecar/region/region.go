@@ -67,7 +67,6 @@ type Region struct {
 
 	upgraded      sync.Map               // has the replication slots of the further databases whose schema this process has brought up to date
 	firstDatabase atomic.Pointer[string] // its name; nil in a witness
-	keepsTags     atomic.Bool            // the log level is known to be catalog.LevelTags or more
 
 	// Capture and confirmation.
 	ledger    *shard.Ledger
@@ -146,8 +145,6 @@ func (r *Region) Run(ctx context.Context, db *pgserver.Server, member *cluster.M
 	}
 	g, ctx := errgroup.WithContext(pgsession.WithInterrupter(ctx, r.doubt.Interrupt))
 	g.Go(func() error { return r.shards.Run(ctx, member) })
-	id, _ := member.Current()
-	g.Go(func() error { return r.awaitTags(ctx, id.LogLevel) })
 	g.Go(func() error { return r.proofs.Run(ctx, db) })
 	if db != nil {
 		g.Go(func() error { return r.runIncarnations(ctx, db, member) })

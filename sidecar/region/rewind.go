@@ -214,7 +214,7 @@ func (c *connection) collectIn(ctx context.Context, conn *pgx.Conn, d *database.
 	for busy := time.Now(); ; {
 		err = capture.Peek(ctx, conn, capture.Config{
 			ReplicationSlot: slot, Publication: catalog.DefaultPublication, FragmentBytesMax: int(c.cfg.Capture.FragmentBytesMax),
-			Handler: capture.NewMerger(ctx, found, nil).Join(db, 0), Authentic: d.Keys.Authentic, TagsAllowed: c.tagsAllowed, Logger: c.log,
+			Handler: capture.NewMerger(ctx, found, nil).Join(db, 0), Authentic: d.Keys.Authentic, Logger: c.log,
 		}, replayed)
 		if !pgserver.IsCode(err, "55006") || time.Since(busy) > slotBusyMax {
 			break

@@ -45,11 +45,7 @@ func (v *vetter) roundWithoutRoles(ctx context.Context) (done bool, err error) {
 	if len(v.suspects) == 0 && len(writers) == 0 {
 		return true, nil
 	}
-	term, follows, replicated := v.standing()
-	if !replicated {
-		v.suspects = nil
-		return true, nil
-	}
+	term, follows := v.standing()
 	if term.IsZero() && !follows {
 		return false, nil // ending a session would show its commit, of which it is not known whether it counts
 	}

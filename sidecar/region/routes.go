@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"quorate/replication/catalog"
 	"quorate/sidecar/postgres/pgserver"
 )
 
@@ -47,11 +46,4 @@ func (r Routes) TakesWrites(shard string) bool { return r.region.shards.TakesWri
 func (r Routes) Fresh(ctx context.Context) error {
 	_, err := r.region.shards.Fresh(ctx)
 	return err
-}
-
-// Upgraded implements routing.Shards.
-func (r Routes) Upgraded() bool {
-	r.region.mu.Lock()
-	defer r.region.mu.Unlock()
-	return r.region.knownLevel() >= catalog.LevelSameServer
 }

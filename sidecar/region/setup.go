@@ -248,7 +248,7 @@ func (r *Region) setUpInSteps(ctx context.Context, db *pgserver.Server, member *
 // adopts reports whether the cluster begins with all databases of this region's server, and has not taken them over yet.
 func (r *Region) adopts(member *cluster.Member) bool {
 	id, _ := member.Current()
-	return !id.Founded && id.Origin == r.cfg.Region && id.LogLevel >= catalog.LevelDatabases && r.cfg.ReplicateRoles
+	return !id.Founded && id.Origin == r.cfg.Region && r.cfg.ReplicateRoles
 }
 
 // found records that the region has its databases. The region with which a cluster begins first takes over the

@@ -29,7 +29,7 @@ func TestUpgradePassesLocks(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close(t.Context())
-	installed := catalog.Options{ClusterID: "1", Region: "r1"}
+	installed := catalog.Options{ClusterID: "1", Region: "r1", Level: catalog.LevelMax}
 	if err := catalog.Install(t.Context(), conn, installed); err != nil {
 		t.Fatal(err)
 	}
@@ -102,7 +102,7 @@ func TestUpgradePassesCommits(t *testing.T) {
 	r := newRegion(&config.Config{Replay: config.Replay{MaxReaderDelay: time.Hour}})
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	if err := r.upgrade(ctx, db, conn, catalog.Options{ClusterID: "1", Region: "r1"}); err != nil {
+	if err := r.upgrade(ctx, db, conn, catalog.Options{ClusterID: "1", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Errorf("upgrade beside a COMMIT that waits: %v", err)
 	}
 	if err := <-returned; err == nil {

@@ -53,16 +53,12 @@ type Connection interface {
 	// caller holds the monitor.
 	Intact() bool
 
-	// The rest is for main, whose log also carries roles, settings and the log level.
+	// The rest is for main, whose log also carries roles and settings.
 
 	// DrainGlobals sets whether roles and settings are sent although the fence is closed.
 	// SealGlobals ends that, and waits until all that was sent is effective.
 	DrainGlobals(on bool)
 	SealGlobals(ctx context.Context, until time.Time) error
-	// RequireLevel fails unless every member can read a log level. RaiseLevelForShards raises the
-	// level to one that has shards.
-	RequireLevel(ctx context.Context, level int) error
-	RaiseLevelForShards(context.Context) error
 
 	// NoteLeading records on disk that a fence is about to open: see package doubt.
 	NoteLeading() error

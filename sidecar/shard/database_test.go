@@ -2,7 +2,6 @@ package shard
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"testing"
 
@@ -41,10 +40,9 @@ func (*testDatabase) Divergence() string                  { return "" }
 func (d *testDatabase) Blocked() bool                     { return len(d.blocked) > 0 }
 func (d *testDatabase) KeepBlocked(shards ...*Shard)      { d.blocked = append(d.blocked, shards...) }
 
-// testConnection is a Connection to a cluster whose members read the log up to a level.
+// testConnection is a Connection that does nothing.
 type testConnection struct {
 	Connection // what no test calls
-	level      int
 }
 
 func (testConnection) SetReadOnlyDefault(context.Context, *Session, bool) error { return nil }
@@ -63,15 +61,6 @@ type noClients struct {
 }
 
 func (noClients) DrainEarlyCommits(context.Context) error { return nil }
-
-var errOldRegion = errors.New("a region runs an older version")
-
-func (c testConnection) RequireLevel(_ context.Context, level int) error {
-	if level > c.level {
-		return errOldRegion
-	}
-	return nil
-}
 
 // newMain returns the shard main of a region with these secondary shards. None has a group.
 func newMain(cfg *config.Config, shards ...cluster.ShardRecord) *Shard {

@@ -95,21 +95,10 @@ func (s *Shard) Make(ctx context.Context, name string, schemas []string, leader 
 		if taken {
 			return fmt.Errorf("there is a shard %s already: see paxosctl shard list", name)
 		}
-		if err := se.conn.RequireLevel(ctx, catalog.LevelFor(int(number))); err != nil {
-			return err
-		}
 		if err := catalog.RoomForShards(ctx, se.ctl, int(number)); err != nil {
 			return err
 		}
 		if err := catalog.SchemasFor(ctx, se.ctl, schemas); err != nil {
-			return err
-		}
-		if err := se.conn.RaiseLevelForShards(ctx); err != nil {
-			return err
-		}
-		// Otherwise the shard's replay does it, and waits for the fences below; these wait
-		// for running writers, whose COMMIT waits for the shard.
-		if err := catalog.KeepPositions(ctx, se.ctl); err != nil {
 			return err
 		}
 		p := entry.Placement{Shard: name, Number: number, Step: entry.Made, Schemas: schemas, Leader: leader, Members: paxosgroup.EncodeMembership(se.group.Status().Membership.WithoutRecord())}

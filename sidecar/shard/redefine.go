@@ -2,7 +2,6 @@ package shard
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -35,9 +34,6 @@ func (s *Shard) dropped() bool { return !s.IsMain() && len(s.placed.Schemas) == 
 // could not have their own logs afterwards.
 func (s *Shard) CheckRedefinition(ctx context.Context, changes placement.Definitions) error {
 	return s.decides(ctx, func(ctx context.Context, se *Session, _ paxosgroup.Ballot) error {
-		if err := se.mayLogDefinitions(ctx); err != nil {
-			return err
-		}
 		var placed []catalog.Placed
 		var fromMain []string
 		se.mu.Lock()
@@ -61,14 +57,6 @@ func (s *Shard) CheckRedefinition(ctx context.Context, changes placement.Definit
 	})
 }
 
-func (se *Session) mayLogDefinitions(ctx context.Context) error {
-	level, err := catalog.ReadLevel(ctx, se.ctl)
-	if err == nil && level < catalog.LevelRecords {
-		return errors.New("some regions run a version that cannot change shards, or have not answered since their upgrade: upgrade and start them first")
-	}
-	return err
-}
-
 // Redefine gives a folded shard another definition, where main is led.
 func (s *Shard) Redefine(ctx context.Context, d placement.Definition) error {
 	return s.decides(ctx, func(ctx context.Context, se *Session, ballot paxosgroup.Ballot) error {
@@ -77,9 +65,6 @@ func (s *Shard) Redefine(ctx context.Context, d placement.Definition) error {
 }
 
 func (se *Session) redefine(ctx context.Context, ballot paxosgroup.Ballot, d placement.Definition) error {
-	if err := se.mayLogDefinitions(ctx); err != nil {
-		return err
-	}
 	se.mu.Lock()
 	x := se.set.named(d.Name)
 	refused, placed := se.set.Directory().MayRedefine(x, d.Schemas), x.placedAs()

@@ -25,7 +25,7 @@ func inService(t *testing.T, name string) (se *Session, client string) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close(context.Background()) })
-	if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "1", Region: "r1"}); err != nil {
+	if err := catalog.Install(t.Context(), conn, catalog.Options{ClusterID: "1", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	s := newMain(&config.Config{})

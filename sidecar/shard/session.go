@@ -121,10 +121,8 @@ func (se *Session) StartSecondary(ctx context.Context, cfg replay.Config) error 
 		if repaired, err = catalog.ReadRepaired(ctx, conn, s.name, uint64(se.database.Incarnation())); err != nil {
 			return err
 		}
-		if open, err = s.gate(s).IsOpen(ctx, conn); err != nil {
-			return err
-		}
-		return catalog.KeepPositions(ctx, conn)
+		open, err = s.gate(s).IsOpen(ctx, conn)
+		return err
 	})
 	if err != nil {
 		return err

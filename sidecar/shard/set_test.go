@@ -1,14 +1,11 @@
 package shard
 
 import (
-	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
 
 	"quorate/paxosgroup"
-	"quorate/replication/catalog"
 	"quorate/replication/sequence"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/cluster/placement"
@@ -86,28 +83,6 @@ func TestRemoteApplyBothWays(t *testing.T) {
 	main.cfg.Regions = []config.Region{{Name: "r1", Kind: config.KindVoter}}
 	main.cfg.RemoteApplyRegions = []string{"r1"}
 	if err := main.Make(t.Context(), "us", []string{"us"}, "r1"); err == nil || !strings.Contains(err.Error(), "remote_apply_regions") {
-		t.Errorf("a shard is made: %v", err)
-	}
-}
-
-// The fifth secondary shard needs a log level that a fourth does not.
-func TestMakeRequiresALevel(t *testing.T) {
-	var shards []cluster.ShardRecord
-	for n := range 4 {
-		shards = append(shards, cluster.ShardRecord{Name: fmt.Sprintf("s%d", n+1), Number: uint32(n + 2)})
-	}
-	s := newMain(&config.Config{Region: "r1", Regions: []config.Region{{Name: "r1", Kind: config.KindVoter}}}, shards...)
-	s.view.term.region, s.role.open, s.role.proposing = "r1", true, paxosgroup.Ballot{Counter: 1, Replica: 1}
-	se := s.NewSession(SessionConfig{Connection: testConnection{level: catalog.LevelShards}})
-	se.Attach()
-	go func() {
-		select {
-		case r := <-se.requests:
-			r.done <- r.do(t.Context())
-		case <-t.Context().Done():
-		}
-	}()
-	if err := s.Make(t.Context(), "asia", []string{"asia"}, "r1"); !errors.Is(err, errOldRegion) {
 		t.Errorf("a shard is made: %v", err)
 	}
 }

@@ -76,8 +76,7 @@ type OpenRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	Protocol  uint32                 `protobuf:"varint,2,opt,name=protocol,proto3" json:"protocol,omitempty"`
-	// What the caller can load. 0: tables in binary format without their generated
-	// columns. 1: also all that the fields of level 1 say. 2: large objects. 3: further databases.
+	// The newest form of image that the caller can load. Release 0.9 reads it.
 	Level         uint32 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
 	Receiver      string `protobuf:"bytes,4,opt,name=receiver,proto3" json:"receiver,omitempty"` // the caller's region, if it wants the image to outlast a break of the network
 	unknownFields protoimpl.UnknownFields
@@ -187,45 +186,45 @@ func (x *HoldRequest) GetImage() uint64 {
 }
 
 type Manifest struct {
-	state             protoimpl.MessageState `protogen:"open.v1"`
-	Protocol          uint32                 `protobuf:"varint,1,opt,name=protocol,proto3" json:"protocol,omitempty"`
-	Image             uint64                 `protobuf:"varint,2,opt,name=image,proto3" json:"image,omitempty"`
-	ClusterId         string                 `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Slot              uint64                 `protobuf:"varint,4,opt,name=slot,proto3" json:"slot,omitempty"`               // the image holds exactly the slots up to here
-	Base              []byte                 `protobuf:"bytes,5,opt,name=base,proto3" json:"base,omitempty"`                // what the destination's log starts from
-	Incarnation       uint64                 `protobuf:"varint,6,opt,name=incarnation,proto3" json:"incarnation,omitempty"` // of the source's database
-	ServerVersionNum  uint32                 `protobuf:"varint,7,opt,name=server_version_num,json=serverVersionNum,proto3" json:"server_version_num,omitempty"`
-	Encoding          string                 `protobuf:"bytes,8,opt,name=encoding,proto3" json:"encoding,omitempty"`
-	Collate           string                 `protobuf:"bytes,9,opt,name=collate,proto3" json:"collate,omitempty"`
-	Ctype             string                 `protobuf:"bytes,10,opt,name=ctype,proto3" json:"ctype,omitempty"`
-	Collations        []*Collation           `protobuf:"bytes,11,rep,name=collations,proto3" json:"collations,omitempty"`
-	Extensions        []*Extension           `protobuf:"bytes,12,rep,name=extensions,proto3" json:"extensions,omitempty"`
-	Roles             []string               `protobuf:"bytes,13,rep,name=roles,proto3" json:"roles,omitempty"`
-	Tables            []*Table               `protobuf:"bytes,14,rep,name=tables,proto3" json:"tables,omitempty"`
-	Parts             []*Part                `protobuf:"bytes,15,rep,name=parts,proto3" json:"parts,omitempty"` // part n is element n-1
-	Sequences         []*Sequence            `protobuf:"bytes,16,rep,name=sequences,proto3" json:"sequences,omitempty"`
-	MaterializedViews []*Name                `protobuf:"bytes,17,rep,name=materialized_views,json=materializedViews,proto3" json:"materialized_views,omitempty"` // level 0: populated ones, to be filled by their queries
-	Excluded          []*CatalogEntry        `protobuf:"bytes,18,rep,name=excluded,proto3" json:"excluded,omitempty"`                                            // of the schema archive
-	// Level 1: tables come with their generated columns, and materialized views as tables.
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Protocol         uint32                 `protobuf:"varint,1,opt,name=protocol,proto3" json:"protocol,omitempty"`
+	Image            uint64                 `protobuf:"varint,2,opt,name=image,proto3" json:"image,omitempty"`
+	ClusterId        string                 `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Slot             uint64                 `protobuf:"varint,4,opt,name=slot,proto3" json:"slot,omitempty"`               // the image holds exactly the slots up to here
+	Base             []byte                 `protobuf:"bytes,5,opt,name=base,proto3" json:"base,omitempty"`                // what the destination's log starts from
+	Incarnation      uint64                 `protobuf:"varint,6,opt,name=incarnation,proto3" json:"incarnation,omitempty"` // of the source's database
+	ServerVersionNum uint32                 `protobuf:"varint,7,opt,name=server_version_num,json=serverVersionNum,proto3" json:"server_version_num,omitempty"`
+	Encoding         string                 `protobuf:"bytes,8,opt,name=encoding,proto3" json:"encoding,omitempty"`
+	Collate          string                 `protobuf:"bytes,9,opt,name=collate,proto3" json:"collate,omitempty"`
+	Ctype            string                 `protobuf:"bytes,10,opt,name=ctype,proto3" json:"ctype,omitempty"`
+	Collations       []*Collation           `protobuf:"bytes,11,rep,name=collations,proto3" json:"collations,omitempty"`
+	Extensions       []*Extension           `protobuf:"bytes,12,rep,name=extensions,proto3" json:"extensions,omitempty"`
+	Roles            []string               `protobuf:"bytes,13,rep,name=roles,proto3" json:"roles,omitempty"`
+	Tables           []*Table               `protobuf:"bytes,14,rep,name=tables,proto3" json:"tables,omitempty"`
+	Parts            []*Part                `protobuf:"bytes,15,rep,name=parts,proto3" json:"parts,omitempty"` // part n is element n-1
+	Sequences        []*Sequence            `protobuf:"bytes,16,rep,name=sequences,proto3" json:"sequences,omitempty"`
+	Excluded         []*CatalogEntry        `protobuf:"bytes,18,rep,name=excluded,proto3" json:"excluded,omitempty"` // of the schema archive
+	// The form of the image. Stored ones may have 2, without further databases.
 	Level         uint32        `protobuf:"varint,19,opt,name=level,proto3" json:"level,omitempty"`
-	Locale        *Locale       `protobuf:"bytes,20,opt,name=locale,proto3" json:"locale,omitempty"`                                     // level 1
-	WithoutPublic bool          `protobuf:"varint,21,opt,name=without_public,json=withoutPublic,proto3" json:"without_public,omitempty"` // level 1: schema public was dropped
-	SearchPaths   []*SearchPath `protobuf:"bytes,22,rep,name=search_paths,json=searchPaths,proto3" json:"search_paths,omitempty"`        // level 1: that sessions begin with
-	Globals       []byte        `protobuf:"bytes,23,opt,name=globals,proto3" json:"globals,omitempty"`                                   // level 1: roles, settings and the database's owner and grants, as package globals writes them
-	// Level 1: archives of pg_dump --binary-upgrade with the tables whose columns would
-	// get another order if they were created from part 0. Older callers take them from there.
+	Locale        *Locale       `protobuf:"bytes,20,opt,name=locale,proto3" json:"locale,omitempty"`
+	WithoutPublic bool          `protobuf:"varint,21,opt,name=without_public,json=withoutPublic,proto3" json:"without_public,omitempty"` // schema public was dropped
+	SearchPaths   []*SearchPath `protobuf:"bytes,22,rep,name=search_paths,json=searchPaths,proto3" json:"search_paths,omitempty"`        // that sessions begin with
+	Globals       []byte        `protobuf:"bytes,23,opt,name=globals,proto3" json:"globals,omitempty"`                                   // roles, settings and the database's owner and grants, as package globals writes them
+	// Archives of pg_dump --binary-upgrade with the tables whose columns would
+	// get another order if they were created from part 0.
 	Ordered         [][]byte           `protobuf:"bytes,24,rep,name=ordered,proto3" json:"ordered,omitempty"`
-	BeforeOrdered   []*CatalogEntry    `protobuf:"bytes,27,rep,name=before_ordered,json=beforeOrdered,proto3" json:"before_ordered,omitempty"`       // sequences that defaults in ordered name
-	Shards          []byte             `protobuf:"bytes,26,opt,name=shards,proto3" json:"shards,omitempty"`                                          // where the logs of other shards go on; only passed on
-	Earlier         []byte             `protobuf:"bytes,34,opt,name=earlier,proto3" json:"earlier,omitempty"`                                        // the logs that are needed from before the image; only passed on
-	Types           []*TypeNumbers     `protobuf:"bytes,28,rep,name=types,proto3" json:"types,omitempty"`                                            // older callers let their server choose
+	BeforeOrdered   []*CatalogEntry    `protobuf:"bytes,27,rep,name=before_ordered,json=beforeOrdered,proto3" json:"before_ordered,omitempty"` // sequences that defaults in ordered name
+	Shards          []byte             `protobuf:"bytes,26,opt,name=shards,proto3" json:"shards,omitempty"`                                    // where the logs of other shards go on; only passed on
+	Earlier         []byte             `protobuf:"bytes,34,opt,name=earlier,proto3" json:"earlier,omitempty"`                                  // the logs that are needed from before the image; only passed on
+	Types           []*TypeNumbers     `protobuf:"bytes,28,rep,name=types,proto3" json:"types,omitempty"`
 	Members         []*Member          `protobuf:"bytes,29,rep,name=members,proto3" json:"members,omitempty"`                                        // the tables, views and sequences of extensions
 	MemberArchive   []byte             `protobuf:"bytes,30,opt,name=member_archive,json=memberArchive,proto3" json:"member_archive,omitempty"`       // of pg_dump --binary-upgrade, with the definitions of these
 	GivenIdentities []*Name            `protobuf:"bytes,31,rep,name=given_identities,json=givenIdentities,proto3" json:"given_identities,omitempty"` // tables whose REPLICA IDENTITY FULL is Quorate's, not their owner's
 	Undumped        []*Property        `protobuf:"bytes,32,rep,name=undumped,proto3" json:"undumped,omitempty"`                                      // what the archive of the schema may restore wrongly
 	Unfinished      []string           `protobuf:"bytes,33,rep,name=unfinished,proto3" json:"unfinished,omitempty"`                                  // invalid indexes and pending detachments, as quorate.table_state writes them
 	Resumable       bool               `protobuf:"varint,40,opt,name=resumable,proto3" json:"resumable,omitempty"`                                   // the source answers Hold and Release, and knows all fields of FetchRequest
-	Further         []*FurtherDatabase `protobuf:"bytes,35,rep,name=further,proto3" json:"further,omitempty"`                                        // level 3, which an image has only if there are any
+	Further         []*FurtherDatabase `protobuf:"bytes,35,rep,name=further,proto3" json:"further,omitempty"`
+	LogLevel        uint32             `protobuf:"varint,41,opt,name=log_level,json=logLevel,proto3" json:"log_level,omitempty"` // of the database at the slot; 0 from release 0.9 and earlier
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -372,13 +371,6 @@ func (x *Manifest) GetSequences() []*Sequence {
 	return nil
 }
 
-func (x *Manifest) GetMaterializedViews() []*Name {
-	if x != nil {
-		return x.MaterializedViews
-	}
-	return nil
-}
-
 func (x *Manifest) GetExcluded() []*CatalogEntry {
 	if x != nil {
 		return x.Excluded
@@ -503,6 +495,13 @@ func (x *Manifest) GetFurther() []*FurtherDatabase {
 		return x.Further
 	}
 	return nil
+}
+
+func (x *Manifest) GetLogLevel() uint32 {
+	if x != nil {
+		return x.LogLevel
+	}
+	return 0
 }
 
 // FurtherDatabase is a replicated database beside the first one, at the same slot.
@@ -1042,10 +1041,10 @@ type Table struct {
 	RowsEstimate     uint64                 `protobuf:"varint,3,opt,name=rows_estimate,json=rowsEstimate,proto3" json:"rows_estimate,omitempty"`
 	Bytes            uint64                 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	OfExtension      bool                   `protobuf:"varint,5,opt,name=of_extension,json=ofExtension,proto3" json:"of_extension,omitempty"`                // made, and perhaps filled, by CREATE EXTENSION
-	Text             bool                   `protobuf:"varint,6,opt,name=text,proto3" json:"text,omitempty"`                                                 // level 1: its parts are in COPY's text format
+	Text             bool                   `protobuf:"varint,6,opt,name=text,proto3" json:"text,omitempty"`                                                 // its parts are in COPY's text format
 	MaterializedView bool                   `protobuf:"varint,7,opt,name=materialized_view,json=materializedView,proto3" json:"materialized_view,omitempty"` // level 1
-	Through          *Name                  `protobuf:"bytes,8,opt,name=through,proto3" json:"through,omitempty"`                                            // level 1: the partitioned table that finds the partition of each row
-	SearchPath       string                 `protobuf:"bytes,9,opt,name=search_path,json=searchPath,proto3" json:"search_path,omitempty"`                    // level 1: by which text names objects; "" is pg_catalog
+	Through          *Name                  `protobuf:"bytes,8,opt,name=through,proto3" json:"through,omitempty"`                                            // the partitioned table that finds the partition of each row
+	SearchPath       string                 `protobuf:"bytes,9,opt,name=search_path,json=searchPath,proto3" json:"search_path,omitempty"`                    // by which text names objects; "" is pg_catalog
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1769,7 +1768,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x05level\x18\x03 \x01(\rR\x05level\x12\x1a\n" +
 	"\breceiver\x18\x04 \x01(\tR\breceiver\"#\n" +
 	"\vHoldRequest\x12\x14\n" +
-	"\x05image\x18\x01 \x01(\x04R\x05image\"\xdb\v\n" +
+	"\x05image\x18\x01 \x01(\x04R\x05image\"\xb4\v\n" +
 	"\bManifest\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x14\n" +
 	"\x05image\x18\x02 \x01(\x04R\x05image\x12\x1d\n" +
@@ -1792,8 +1791,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x05roles\x18\r \x03(\tR\x05roles\x122\n" +
 	"\x06tables\x18\x0e \x03(\v2\x1a.quorate.snapshot.v1.TableR\x06tables\x12/\n" +
 	"\x05parts\x18\x0f \x03(\v2\x19.quorate.snapshot.v1.PartR\x05parts\x12;\n" +
-	"\tsequences\x18\x10 \x03(\v2\x1d.quorate.snapshot.v1.SequenceR\tsequences\x12H\n" +
-	"\x12materialized_views\x18\x11 \x03(\v2\x19.quorate.snapshot.v1.NameR\x11materializedViews\x12=\n" +
+	"\tsequences\x18\x10 \x03(\v2\x1d.quorate.snapshot.v1.SequenceR\tsequences\x12=\n" +
 	"\bexcluded\x18\x12 \x03(\v2!.quorate.snapshot.v1.CatalogEntryR\bexcluded\x12\x14\n" +
 	"\x05level\x18\x13 \x01(\rR\x05level\x123\n" +
 	"\x06locale\x18\x14 \x01(\v2\x1b.quorate.snapshot.v1.LocaleR\x06locale\x12%\n" +
@@ -1813,7 +1811,8 @@ const file_snapshot_proto_rawDesc = "" +
 	"unfinished\x18! \x03(\tR\n" +
 	"unfinished\x12\x1c\n" +
 	"\tresumable\x18( \x01(\bR\tresumable\x12>\n" +
-	"\afurther\x18# \x03(\v2$.quorate.snapshot.v1.FurtherDatabaseR\afurther\"p\n" +
+	"\afurther\x18# \x03(\v2$.quorate.snapshot.v1.FurtherDatabaseR\afurther\x12\x1b\n" +
+	"\tlog_level\x18) \x01(\rR\blogLevelJ\x04\b\x11\x10\x12\"p\n" +
 	"\x0fFurtherDatabase\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x129\n" +
@@ -1967,44 +1966,43 @@ var file_snapshot_proto_depIdxs = []int32{
 	13, // 2: quorate.snapshot.v1.Manifest.tables:type_name -> quorate.snapshot.v1.Table
 	14, // 3: quorate.snapshot.v1.Manifest.parts:type_name -> quorate.snapshot.v1.Part
 	15, // 4: quorate.snapshot.v1.Manifest.sequences:type_name -> quorate.snapshot.v1.Sequence
-	10, // 5: quorate.snapshot.v1.Manifest.materialized_views:type_name -> quorate.snapshot.v1.Name
-	16, // 6: quorate.snapshot.v1.Manifest.excluded:type_name -> quorate.snapshot.v1.CatalogEntry
-	8,  // 7: quorate.snapshot.v1.Manifest.locale:type_name -> quorate.snapshot.v1.Locale
-	9,  // 8: quorate.snapshot.v1.Manifest.search_paths:type_name -> quorate.snapshot.v1.SearchPath
-	16, // 9: quorate.snapshot.v1.Manifest.before_ordered:type_name -> quorate.snapshot.v1.CatalogEntry
-	7,  // 10: quorate.snapshot.v1.Manifest.types:type_name -> quorate.snapshot.v1.TypeNumbers
-	6,  // 11: quorate.snapshot.v1.Manifest.members:type_name -> quorate.snapshot.v1.Member
-	10, // 12: quorate.snapshot.v1.Manifest.given_identities:type_name -> quorate.snapshot.v1.Name
-	5,  // 13: quorate.snapshot.v1.Manifest.undumped:type_name -> quorate.snapshot.v1.Property
-	4,  // 14: quorate.snapshot.v1.Manifest.further:type_name -> quorate.snapshot.v1.FurtherDatabase
-	3,  // 15: quorate.snapshot.v1.FurtherDatabase.manifest:type_name -> quorate.snapshot.v1.Manifest
-	10, // 16: quorate.snapshot.v1.Property.relation:type_name -> quorate.snapshot.v1.Name
-	10, // 17: quorate.snapshot.v1.Member.name:type_name -> quorate.snapshot.v1.Name
-	10, // 18: quorate.snapshot.v1.TypeNumbers.name:type_name -> quorate.snapshot.v1.Name
-	10, // 19: quorate.snapshot.v1.Collation.name:type_name -> quorate.snapshot.v1.Name
-	10, // 20: quorate.snapshot.v1.Table.name:type_name -> quorate.snapshot.v1.Name
-	10, // 21: quorate.snapshot.v1.Table.through:type_name -> quorate.snapshot.v1.Name
-	10, // 22: quorate.snapshot.v1.Sequence.name:type_name -> quorate.snapshot.v1.Name
-	0,  // 23: quorate.snapshot.v1.Chunk.codec:type_name -> quorate.snapshot.v1.Codec
-	10, // 24: quorate.snapshot.v1.RowsRequest.table:type_name -> quorate.snapshot.v1.Name
-	4,  // 25: quorate.snapshot.v1.RowsReply.further:type_name -> quorate.snapshot.v1.FurtherDatabase
-	1,  // 26: quorate.snapshot.v1.Snapshot.Open:input_type -> quorate.snapshot.v1.OpenRequest
-	2,  // 27: quorate.snapshot.v1.Snapshot.Hold:input_type -> quorate.snapshot.v1.HoldRequest
-	2,  // 28: quorate.snapshot.v1.Snapshot.Release:input_type -> quorate.snapshot.v1.HoldRequest
-	17, // 29: quorate.snapshot.v1.Snapshot.Fetch:input_type -> quorate.snapshot.v1.FetchRequest
-	19, // 30: quorate.snapshot.v1.Snapshot.Complete:input_type -> quorate.snapshot.v1.CompleteRequest
-	21, // 31: quorate.snapshot.v1.Snapshot.Rows:input_type -> quorate.snapshot.v1.RowsRequest
-	3,  // 32: quorate.snapshot.v1.Snapshot.Open:output_type -> quorate.snapshot.v1.Manifest
-	3,  // 33: quorate.snapshot.v1.Snapshot.Hold:output_type -> quorate.snapshot.v1.Manifest
-	20, // 34: quorate.snapshot.v1.Snapshot.Release:output_type -> quorate.snapshot.v1.CompleteResponse
-	18, // 35: quorate.snapshot.v1.Snapshot.Fetch:output_type -> quorate.snapshot.v1.Chunk
-	20, // 36: quorate.snapshot.v1.Snapshot.Complete:output_type -> quorate.snapshot.v1.CompleteResponse
-	22, // 37: quorate.snapshot.v1.Snapshot.Rows:output_type -> quorate.snapshot.v1.RowsReply
-	32, // [32:38] is the sub-list for method output_type
-	26, // [26:32] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	16, // 5: quorate.snapshot.v1.Manifest.excluded:type_name -> quorate.snapshot.v1.CatalogEntry
+	8,  // 6: quorate.snapshot.v1.Manifest.locale:type_name -> quorate.snapshot.v1.Locale
+	9,  // 7: quorate.snapshot.v1.Manifest.search_paths:type_name -> quorate.snapshot.v1.SearchPath
+	16, // 8: quorate.snapshot.v1.Manifest.before_ordered:type_name -> quorate.snapshot.v1.CatalogEntry
+	7,  // 9: quorate.snapshot.v1.Manifest.types:type_name -> quorate.snapshot.v1.TypeNumbers
+	6,  // 10: quorate.snapshot.v1.Manifest.members:type_name -> quorate.snapshot.v1.Member
+	10, // 11: quorate.snapshot.v1.Manifest.given_identities:type_name -> quorate.snapshot.v1.Name
+	5,  // 12: quorate.snapshot.v1.Manifest.undumped:type_name -> quorate.snapshot.v1.Property
+	4,  // 13: quorate.snapshot.v1.Manifest.further:type_name -> quorate.snapshot.v1.FurtherDatabase
+	3,  // 14: quorate.snapshot.v1.FurtherDatabase.manifest:type_name -> quorate.snapshot.v1.Manifest
+	10, // 15: quorate.snapshot.v1.Property.relation:type_name -> quorate.snapshot.v1.Name
+	10, // 16: quorate.snapshot.v1.Member.name:type_name -> quorate.snapshot.v1.Name
+	10, // 17: quorate.snapshot.v1.TypeNumbers.name:type_name -> quorate.snapshot.v1.Name
+	10, // 18: quorate.snapshot.v1.Collation.name:type_name -> quorate.snapshot.v1.Name
+	10, // 19: quorate.snapshot.v1.Table.name:type_name -> quorate.snapshot.v1.Name
+	10, // 20: quorate.snapshot.v1.Table.through:type_name -> quorate.snapshot.v1.Name
+	10, // 21: quorate.snapshot.v1.Sequence.name:type_name -> quorate.snapshot.v1.Name
+	0,  // 22: quorate.snapshot.v1.Chunk.codec:type_name -> quorate.snapshot.v1.Codec
+	10, // 23: quorate.snapshot.v1.RowsRequest.table:type_name -> quorate.snapshot.v1.Name
+	4,  // 24: quorate.snapshot.v1.RowsReply.further:type_name -> quorate.snapshot.v1.FurtherDatabase
+	1,  // 25: quorate.snapshot.v1.Snapshot.Open:input_type -> quorate.snapshot.v1.OpenRequest
+	2,  // 26: quorate.snapshot.v1.Snapshot.Hold:input_type -> quorate.snapshot.v1.HoldRequest
+	2,  // 27: quorate.snapshot.v1.Snapshot.Release:input_type -> quorate.snapshot.v1.HoldRequest
+	17, // 28: quorate.snapshot.v1.Snapshot.Fetch:input_type -> quorate.snapshot.v1.FetchRequest
+	19, // 29: quorate.snapshot.v1.Snapshot.Complete:input_type -> quorate.snapshot.v1.CompleteRequest
+	21, // 30: quorate.snapshot.v1.Snapshot.Rows:input_type -> quorate.snapshot.v1.RowsRequest
+	3,  // 31: quorate.snapshot.v1.Snapshot.Open:output_type -> quorate.snapshot.v1.Manifest
+	3,  // 32: quorate.snapshot.v1.Snapshot.Hold:output_type -> quorate.snapshot.v1.Manifest
+	20, // 33: quorate.snapshot.v1.Snapshot.Release:output_type -> quorate.snapshot.v1.CompleteResponse
+	18, // 34: quorate.snapshot.v1.Snapshot.Fetch:output_type -> quorate.snapshot.v1.Chunk
+	20, // 35: quorate.snapshot.v1.Snapshot.Complete:output_type -> quorate.snapshot.v1.CompleteResponse
+	22, // 36: quorate.snapshot.v1.Snapshot.Rows:output_type -> quorate.snapshot.v1.RowsReply
+	31, // [31:37] is the sub-list for method output_type
+	25, // [25:31] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_snapshot_proto_init() }

@@ -80,7 +80,7 @@ func expressions(t *testing.T, sql string, types []string) []string {
 
 func TestListedResultsAreAlike(t *testing.T) {
 	oldest, newest := serverOf(t, "15"), serverOf(t, "18")
-	if err := catalog.Install(t.Context(), newest, catalog.Options{ClusterID: "c1", Region: "r1"}); err != nil {
+	if err := catalog.Install(t.Context(), newest, catalog.Options{ClusterID: "c1", Region: "r1", Level: catalog.LevelMax}); err != nil {
 		t.Fatal(err)
 	}
 	var sql string

@@ -122,7 +122,7 @@ func installFence(ctx context.Context, dsn string) error {
 		return err
 	}
 	defer closeNow(conn)
-	if err := catalog.Install(ctx, conn, catalog.Options{ClusterID: "bench", Region: first}); err != nil {
+	if err := catalog.Install(ctx, conn, catalog.Options{ClusterID: "bench", Region: first, Level: catalog.LevelMax}); err != nil {
 		return err
 	}
 	if err := catalog.OpenFence(ctx, conn, catalog.DefaultShard, 1, 1); err != nil {

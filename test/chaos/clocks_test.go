@@ -117,7 +117,7 @@ func TestReloadAfterTheClockWasAhead(t *testing.T) {
 		t.Fatal(err)
 	}
 	own := catalogtest.Sidecar(t, s, "postgres")
-	if err := errors.Join(catalog.Install(ctx, own, catalog.Options{ClusterID: "c", Region: "r1"}), os.Remove(clock)); err != nil {
+	if err := errors.Join(catalog.Install(ctx, own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}), os.Remove(clock)); err != nil {
 		t.Fatal(err)
 	}
 	var ahead bool

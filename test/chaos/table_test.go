@@ -592,7 +592,7 @@ var mutantsOfOneLog = []mutant{
 	},
 	{
 		name:   "messages need no mark",
-		breaks: "an entry has the messages of applications that were written below level 6, or on a follower",
+		breaks: "an entry has the messages of applications that were written on a follower",
 		edits: []edit{
 			{"replication/capture/messages.go", "case d.tx.mark == nil:", "case !ON && d.tx.mark == nil:"},
 		},

@@ -57,9 +57,9 @@ var mutantsOfKeptSessions = []mutant{
 		tests:  []string{"sidecar/gateway TestFailoverLooksLikeCrash"},
 	},
 	{
-		name:   "an upgrade changes the error of a failover",
-		breaks: "a program that repeats on 40001 gets another code, although its operator has changed nothing",
-		edits:  []edit{{"sidecar/gateway/choice.go", "if g.cfg.Region.FoundedAt() >=", "if ON || g.cfg.Region.FoundedAt() >="}},
+		name:   "a lost transaction ends every session with 40001",
+		breaks: "a program takes a failover for a conflict of its own transaction",
+		edits:  []edit{{"sidecar/gateway/choice.go", "if r.keep != config.KeepAlways {\n\t\treturn refusal.New(", "if !ON && r.keep != config.KeepAlways {\n\t\treturn refusal.New("}},
 		tests:  []string{"sidecar/gateway TestFailoverErrorIsChosen"},
 	},
 	{

@@ -242,7 +242,7 @@ var mutantsOfShards = []mutant{
 		name:   "every database gets the newest schema version at once",
 		breaks: "a region cannot go back to the released programs, though the log level has not risen",
 		edits: []edit{
-			{"replication/catalog/install.go", "\t\tvar known bool\n", "\t\tif ON {\n\t\t\tif err := migrate(ctx, tx, steps, len(steps)); err != nil {\n\t\t\t\treturn err\n\t\t\t}\n\t\t}\n\t\tvar known bool\n"},
+			{"replication/catalog/install.go", "i < versionMin; i++", "i < versionMin || ON && i < versionMax; i++"},
 		},
 		tests: []string{"test/upgrade TestDowngradeAndBack"},
 	},

@@ -12,7 +12,6 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/paxosgroup"
-	"quorate/replication/catalog"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/admin/adminpb"
@@ -167,10 +166,6 @@ func (c *Cluster) awaitLeaders() {
 			if seen := stateIn(main, r.Region); listed && r.SidecarPID != 0 && !r.Partitioned && !seen.Reachable {
 				return fmt.Errorf("%s does not reach %s: %s", main.Region, r.Region, seen.Health)
 			}
-		}
-		allAnswer := !slices.ContainsFunc(main.Regions, func(r admin.RegionStatus) bool { return !r.Reachable })
-		if level := main.Own().LogLevel; allAnswer && level < catalog.LevelRecords {
-			return fmt.Errorf("the log level is %d", level)
 		}
 		return c.shardsUnled(ctx, main.Region)
 	})

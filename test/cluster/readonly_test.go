@@ -72,8 +72,7 @@ func TestReadOnlyByDefault(t *testing.T) {
 	elsewhere = "on"
 	given(true)
 
-	// A cluster that was founded before there was a choice.
-	elsewhere = "off"
+	// A cluster that was founded before there was a choice has the same default.
 	for _, s := range []*site{a, b} {
 		s.kill()
 		path := filepath.Join(s.dataDir(), "identity.json")

@@ -30,13 +30,6 @@ func TestShardIndexes(t *testing.T) {
 	}
 	place(t, "create", "eu", "--schema", "eu", "--leader", eu)
 	c.awaitAnswer(t, eu, "SELECT quorate.gate('eu')", "eu") // another region may lead it first
-	c.Eventually(30*time.Second, "the region that leads eu knows that its log may have indexes", func(ctx context.Context) error {
-		level, err := queryIn[int](ctx, c.DSN(eu), "SELECT level FROM quorate.level")
-		if err == nil && level < 5 {
-			err = fmt.Errorf("level %d", level)
-		}
-		return err
-	})
 	equal := func(t *testing.T) {
 		t.Helper()
 		if err := c.in(t).Differences(t.Context(), time.Minute); err != nil {

@@ -51,7 +51,7 @@ func TestInstalledSQL(t *testing.T) {
 		postgrestest.Exec(t, own, "CREATE EXTENSION plpgsql_check SCHEMA checker")
 	}
 	if err := errors.Join(catalog.Install(ctx, own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}),
-		catalog.WriteIncarnation(ctx, own, 7), catalog.KeepPositions(ctx, own), catalog.InstallSlotSchema(ctx, own)); err != nil {
+		catalog.WriteIncarnation(ctx, own, 7), catalog.InstallSlotSchema(ctx, own)); err != nil {
 		t.Fatal(err)
 	}
 	check := func(t *testing.T, condition string) {

@@ -2,7 +2,6 @@ package typenumbers
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -15,7 +14,7 @@ import (
 )
 
 func TestCases(t *testing.T) {
-	r := newRegions(t, shared.Server(t), catalog.LevelSameServer)
+	r := newRegions(t, shared.Server(t))
 	// Replay runs the commands of such a role in subtransactions.
 	postgrestest.Exec(t, r.leader.Conn, "CREATE ROLE ordinary", "GRANT CREATE ON DATABASE "+r.leader.name+", "+r.follower.name+" TO ordinary")
 	const functions = `CREATE FUNCTION b_in(cstring) RETURNS b LANGUAGE internal STRICT AS 'int4in'; CREATE FUNCTION b_out(b) RETURNS cstring LANGUAGE internal STRICT AS 'int4out'`
@@ -95,17 +94,9 @@ func TestCases(t *testing.T) {
 	})
 }
 
-func TestNumbersWaitForTheLogLevel(t *testing.T) {
-	r := newRegions(t, postgrestest.Start(t, nil), catalog.Level)
-	postgrestest.Exec(t, r.leader.Conn, "CREATE TYPE early AS ENUM ('a')")
-	r.replay(t)
-	for _, db := range []database{r.leader, r.follower} {
-		same(t, "local types of "+db.name, localTypes(t, db.Conn), []string{"early", "early[]"})
-	}
-	must(t, catalog.RaiseLevel(t.Context(), r.leader.Conn, catalog.LevelSameServer))
-	_, err := catalog.ReplayLevel(t.Context(), r.replayer, fmt.Appendf(nil, `{"level": %d}`, catalog.LevelSameServer))
-	must(t, err)
-	postgrestest.Exec(t, r.leader.Conn, "DROP TYPE early", "CREATE TYPE late AS ENUM ('a')")
+func TestUninstallEndsTheNumbering(t *testing.T) {
+	r := newRegions(t, postgrestest.Start(t, nil))
+	postgrestest.Exec(t, r.leader.Conn, "CREATE TYPE late AS ENUM ('a')")
 	r.replay(t)
 	same(t, "types of the follower", numbers(t, r.follower.Conn), numbers(t, r.leader.Conn))
 
@@ -138,7 +129,7 @@ func TestExtensionsBeyondContrib(t *testing.T) {
 			if len(column(t, postgrestest.Connect(t, s, "postgres"), "SELECT name::text FROM pg_available_extensions WHERE name = $1", name)) == 0 {
 				skip.Because(t, skip.NoThirdParty, "%s", name)
 			}
-			r := newRegions(t, s, catalog.LevelSameServer)
+			r := newRegions(t, s)
 			postgrestest.Exec(t, r.leader.Conn, "CREATE EXTENSION "+name, "CREATE VIEW v AS SELECT ARRAY["+value+"] AS a", "CREATE TABLE t AS SELECT a[1], a AS b FROM v")
 			r.replay(t)
 			same(t, "local types", localTypes(t, r.leader.Conn), nil)

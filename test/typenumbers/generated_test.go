@@ -11,7 +11,6 @@ import (
 
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 )
 
 var seedFlag = flag.Uint64("types.seed", 1, "the seed of the generated schemas")
@@ -168,7 +167,7 @@ func generate(t *testing.T, r *regions, transactions int) (reader database) {
 
 func TestGeneratedTypes(t *testing.T) {
 	s := shared.Server(t)
-	r := newRegions(t, s, catalog.LevelSameServer)
+	r := newRegions(t, s)
 	reader := generate(t, r, 40)
 	wantNumbers, wantRows := numbers(t, r.leader.Conn), contents(t, r.leader.Conn)
 	if len(wantNumbers) < 40 || len(wantRows) < 10 {
@@ -193,7 +192,7 @@ func TestGeneratedTypes(t *testing.T) {
 // pg_upgrade recreates the catalogs with the same OIDs, and keeps the files in which values contain them.
 func TestPgUpgradeKeepsTypeNumbers(t *testing.T) {
 	old := postgrestest.Start(t, nil)
-	r := newRegions(t, old, catalog.LevelSameServer)
+	r := newRegions(t, old)
 	generate(t, r, 40)
 	wantNumbers, wantRows := numbers(t, r.leader.Conn), contents(t, r.leader.Conn)
 	postgrestest.Exec(t, r.leader.Conn, "SELECT pg_drop_replication_slot(current_database())")

@@ -49,11 +49,11 @@ type regions struct {
 	replayer         *pgx.Conn
 }
 
-func newRegions(t *testing.T, s *postgres.Server, level int) *regions {
+func newRegions(t *testing.T, s *postgres.Server) *regions {
 	t.Helper()
 	r := &regions{leader: newDatabase(t, s, "leader"), follower: newDatabase(t, s, "follower")}
 	for _, db := range []database{r.leader, r.follower} {
-		must(t, catalog.Install(t.Context(), db.Conn, catalog.Options{ClusterID: "c", Region: db.name, Level: level}))
+		must(t, catalog.Install(t.Context(), db.Conn, catalog.Options{ClusterID: "c", Region: db.name, Level: catalog.LevelMax}))
 	}
 	postgrestest.Exec(t, r.leader.Conn, "SELECT pg_create_logical_replication_slot(current_database(), 'test_decoding')")
 	must(t, catalog.OpenFence(t.Context(), r.leader.Conn, catalog.DefaultShard, 1, 1))

@@ -1,5 +1,5 @@
 -- Version 9: the table says where replay stands in the log of each shard beside main. See
--- objects/position.sql. A database that never had such a shard stays at version 8.
+-- objects/position.sql.
 CREATE TABLE quorate.position (
     name text PRIMARY KEY, -- of the incarnation, and of the shard's group
     slot bigint NOT NULL

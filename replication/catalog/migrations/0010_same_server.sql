@@ -1,3 +1,1 @@
--- Version 10 stores nothing. A database gets it with log level 6, so that a binary which would
--- skip or misread the entries of that level refuses the database: see quorate.require_binary.
--- Such a database lacks version 9 until it has a shard beside main.
+-- Version 10 stores nothing. It came with log level 6, so that a binary which could not read that level refused the database.

@@ -33,8 +33,7 @@ BEGIN
     SELECT pg_backend_pid(), statement_timestamp(),
            quorate.sent_settings(jsonb_build_object('search_path', current_setting('quorate.build_path', true), 'standard_conforming_strings', 'on'), '')::jsonb
            || (SELECT coalesce(jsonb_object_agg(s.name, s.setting), '{}') FROM pg_settings s
-                WHERE s.name IN ('maintenance_work_mem', 'max_parallel_maintenance_workers') AND s.source IN ('session', 'client', 'user', 'database', 'database user'))
-      FROM quorate.level l WHERE l.level >= /* catalog.LevelChangedRoles */;
+                WHERE s.name IN ('maintenance_work_mem', 'max_parallel_maintenance_workers') AND s.source IN ('session', 'client', 'user', 'database', 'database user'));
 END $$;
 
 -- running_builds lists the recorded builds whose statement has not ended.

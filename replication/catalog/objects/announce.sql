@@ -108,7 +108,6 @@ LANGUAGE sql IMMUTABLE RETURN $usual$(pg_catalog.current_setting('quorate.commit
 -- told_id returns the SQL of the message for any session: the transaction's id. A session with a tag also adds that to the
 -- transaction. ROLLBACK TO undoes this together with quorate.announced, so the next write repeats both.
 -- tagger names the function that adds the tag.
-DROP FUNCTION IF EXISTS quorate.told_id();
 CREATE OR REPLACE FUNCTION quorate.told_id(tagger text) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT $mute$CASE WHEN pg_catalog.current_setting('client_min_messages') OPERATOR(pg_catalog.=) 'error' THEN quorate.unmute() ELSE '' END OPERATOR(pg_catalog.||) $mute$
@@ -188,12 +187,3 @@ BEGIN
         PERFORM quorate.tell_gateway(/* sqlnotice.LeftWaiting */, wait);
     END IF;
 END $$;
-
--- Earlier versions had a trigger of its own for this on every table. Writing the row of a
--- table in pg_class makes every session reload its triggers.
-WITH gone AS (DELETE FROM pg_trigger t USING pg_proc p
-               WHERE t.tgname = 'quorate_announce' AND p.oid = t.tgfoid AND p.pronamespace = 'quorate_fence'::regnamespace RETURNING t.oid, t.tgrelid),
-     free AS (DELETE FROM pg_depend d USING gone g WHERE d.classid = 'pg_trigger'::regclass AND d.objid = g.oid)
-UPDATE pg_class c SET relhastriggers = true FROM gone g WHERE c.oid = g.tgrelid;
-DROP FUNCTION IF EXISTS quorate_fence.announce(), quorate_fence.announce_changes(), quorate.attach_announce(oid), quorate.attach_announce_all(),
-    quorate.add_trigger(oid, name, oid, integer, "char", pg_node_tree);

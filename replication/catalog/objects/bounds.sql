@@ -1,8 +1,6 @@
 -- The bound of a partition may be any expression, such as FROM (current_date), which the server evaluates once. The log
 -- gets the command with the result in its place, unless the bound is written as constants.
 
-DROP FUNCTION IF EXISTS quorate.fixed_bounds(oid[], text);
-
 -- outside returns a text without its comments, constants and quoted names. If it ends within one of these, so does the result.
 CREATE OR REPLACE FUNCTION quorate.outside(piece text) RETURNS text
 LANGUAGE plpgsql STABLE AS $$

@@ -17,7 +17,6 @@ END $$;
 -- slow_down is called for each row of a named transaction while the brake is applied. Rows pass in the first 2 ms of each
 -- second, so that nobody starves beside a writer that cannot be slowed. It lets go for the rest of the transaction long
 -- before a timeout would end it.
-DROP FUNCTION IF EXISTS quorate.slow_down(integer), quorate.set_exempt(oid[], boolean);
 CREATE OR REPLACE FUNCTION quorate.slow_down() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

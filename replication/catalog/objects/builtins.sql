@@ -135,8 +135,8 @@ BEGIN
     END IF;
 END $$;
 
--- wrap_builtins puts the wrappers in place, unless they are there. Those of origins wait for their log level, because an
--- earlier version would not remove them. They run as their owner: the privilege to call the wrapper is all that a client needs.
+-- wrap_builtins puts the wrappers in place, unless they are there. Those of origins run as their owner: the privilege to call
+-- the wrapper is all that a client needs.
 CREATE OR REPLACE FUNCTION quorate.wrap_builtins() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $make$
 DECLARE
@@ -146,8 +146,7 @@ DECLARE
     f         record;
     made      oid;
 BEGIN
-    originals := ARRAY(SELECT p.oid FROM quorate.wrappers() w JOIN pg_proc p ON p.oid = to_regprocedure(format('pg_catalog.%I(%s)', w.name, w.arguments)) WHERE p.oid < 16350
-                          AND (w.name NOT LIKE '%origin%' OR (SELECT l.level FROM quorate.level l) >= /* catalog.LevelOrigins */));
+    originals := ARRAY(SELECT p.oid FROM quorate.wrappers() w JOIN pg_proc p ON p.oid = to_regprocedure(format('pg_catalog.%I(%s)', w.name, w.arguments)) WHERE p.oid < 16350);
     IF originals <> '{}' THEN
         callers := quorate.callers_of(originals);
         FOR f IN SELECT w.*, p.oid, p.pronargs, pg_get_function_result(p.oid) AS result, pg_get_function_arguments(p.oid) AS declared
@@ -204,19 +203,14 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.wrap_at_level() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quorate.bookkeeping = on SET session_replication_role = replica AS $$
 DECLARE
-    silenced jsonb;
+    silenced CONSTANT jsonb := quorate.silence_event_triggers();
 BEGIN
-    IF (SELECT l.level FROM quorate.level l) >= /* catalog.LevelOrigins */ AND to_regproc('quorate_pg_replication_origin_oid') IS NULL THEN
-        silenced := quorate.silence_event_triggers();
-        PERFORM quorate.wrap_builtins(), quorate.wake_event_triggers(silenced);
-    END IF;
+    PERFORM quorate.wrap_builtins(), quorate.wake_event_triggers(silenced);
 END $$;
 
--- Uninstall of every version looks for this name.
+-- Uninstall looks for this name, which the schema of every release has.
 CREATE OR REPLACE FUNCTION quorate.allow_large_objects() RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$ SELECT quorate.unwrap_builtins() $$;
-
-DROP FUNCTION IF EXISTS quorate.refuse_large_objects(), quorate.large_object_functions();
 
 -- Also in a database that is about to be loaded: its defaults and views are to call the wrappers.
 SELECT quorate.unwrap_builtins();

@@ -37,7 +37,6 @@ END $$;
 -- take_names makes the indexes and sequences of a command that replay has just run, and the names
 -- of constraints, what they are on the leader, as quorate.made tells. The server chose names that
 -- were free there, and LIKE copied the indexes that the other table had.
-DROP FUNCTION IF EXISTS quorate.take_names();
 CREATE OR REPLACE FUNCTION quorate.take_names(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

@@ -2,9 +2,6 @@
 -- constraint or a partition's bound. A follower that ran the same text later would store another. So such a command
 -- carries the leader's clock, and replay reads these words with it.
 
-DROP FUNCTION IF EXISTS quorate.has_time_word(text), quorate.shows_time(text), quorate.fixed_defaults(oid[]), quorate.fixed_checks(oid[], oid[]),
-    quorate.refuse_unfixed_times(text, text, oid[]), quorate.with_fixed_times(text, text, oid[]);
-
 -- may_read_clock reports whether a constant of a statement may hold such a word: as it is, behind escapes, or divided
 -- between two lines. The server does not read the quoted body of a routine, or a comment's text. A needless yes only costs time.
 CREATE OR REPLACE FUNCTION quorate.may_read_clock(statement text) RETURNS boolean
@@ -26,16 +23,13 @@ BEGIN
 END $clock$;
 
 -- clock_of returns the setting with the clock for a statement's message, or null if it needs none. The script of an extension
--- may have any constant, but few have, so that is no reason to refuse it during an upgrade.
+-- may have any constant.
 CREATE OR REPLACE FUNCTION quorate.clock_of(statement text) RETURNS jsonb
 LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    IF statement ~ '^(?:CREATE|ALTER) EXTENSION ' THEN
-        RETURN (SELECT jsonb_build_object('quorate.clock', now()) FROM quorate.level l WHERE l.level >= /* catalog.LevelValues */);
-    ELSIF statement !~ '[''$]' OR NOT quorate.may_read_clock(statement) THEN
+    IF statement !~ '^(?:CREATE|ALTER) EXTENSION ' AND (statement !~ '[''$]' OR NOT quorate.may_read_clock(statement)) THEN
         RETURN NULL;
     END IF;
-    PERFORM quorate.require_level(/* catalog.LevelValues */, $w$a command that may have a constant such as 'now' or 'today'$w$);
     RETURN jsonb_build_object('quorate.clock', now());
 END $$;
 

@@ -24,7 +24,6 @@ DECLARE
     filled boolean;
     unlogged boolean; -- then other regions have no rows
 BEGIN
-    PERFORM quorate.require_level(/* catalog.LevelGlobals */, 'the rows that this command makes');
     IF quorate.keeps_snapshot() THEN
         PERFORM quorate.require_current_name(relation), quorate.require_current_columns(relation);
     END IF;
@@ -35,9 +34,6 @@ BEGIN
            LATERAL (SELECT jsonb_agg(a.attname ORDER BY a.attnum) AS names, string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum) AS list
                       FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND (a.attgenerated = '' OR a.attnum = ANY (reported))) l;
     IF filled AND NOT unlogged THEN
-        IF reported <> '{}' THEN
-            PERFORM quorate.require_level(/* catalog.LevelValues */, 'the values of a generated column that this command stores');
-        END IF;
         PERFORM quorate.plan_as_owner(relation, format('DECLARE %I NO SCROLL CURSOR FOR SELECT ROW(%s)::text FROM ONLY %s', rows, names, relation::regclass));
         LOOP
             FETCH rows INTO line;
@@ -125,9 +121,6 @@ BEGIN
         PERFORM quorate.keep_footprint(tag, pg_current_snapshot(), CASE WHEN quorate.keeps_snapshot() THEN rows ELSE '{}' END, rows);
     END IF;
     IF tag <> 'REFRESH MATERIALIZED VIEW' THEN
-        IF kind = 'r' THEN
-            PERFORM quorate.require_level(/* catalog.LevelGlobals */, tag);
-        END IF;
         PERFORM quorate.send_ddl(tag, caller || '{"search_path": "pg_catalog", "standard_conforming_strings": "on"}', quorate.definition(relation), objects,
                                  jsonb_build_object('fills', ARRAY[relation::bigint]));
     END IF;
@@ -188,7 +181,6 @@ END $$;
 -- the functions in pg_temp that it calls. Nothing in the table depends on a function that
 -- only USING calls. Other regions read the whole text with the client's standard_conforming_strings, so the
 -- definitions are printed with that.
-DROP FUNCTION IF EXISTS quorate.with_temporary_functions(text);
 CREATE OR REPLACE FUNCTION quorate.with_temporary_functions(caller jsonb, statement text) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO' SET extra_float_digits = 3 SET standard_conforming_strings = on AS $$
 DECLARE
@@ -241,7 +233,6 @@ END $$;
 -- detached returns a command that does in one transaction what such a command has completed. CONCURRENTLY
 -- leaves a CHECK on the former partition, unless it had one that implies its bounds. So the command adds
 -- each CHECK that the other region lacks.
-DROP FUNCTION IF EXISTS quorate.detached(oid, text, text);
 CREATE OR REPLACE FUNCTION quorate.detached(parent regclass, partition regclass) RETURNS text
 LANGUAGE sql STABLE STRICT SET search_path = pg_catalog, pg_temp SET DateStyle = 'ISO' SET extra_float_digits = 3 AS $$
     SELECT format('ALTER TABLE %s DETACH PARTITION %s', parent, partition)

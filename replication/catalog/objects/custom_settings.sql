@@ -200,7 +200,6 @@ END $$;
 -- evaluated_settings returns the session's values of the custom settings that a follower reads when it runs a command: in the
 -- default of a new column, after USING, or in a new constraint. A setting may hold a secret, so one that a command only stores the
 -- name of, as a function or a policy does, stays here. So do Quorate's internal settings, which would steer replay.
-DROP FUNCTION IF EXISTS quorate.settings_of_calls(text);
 CREATE OR REPLACE FUNCTION quorate.evaluated_settings(statement text) RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on SET jit = off AS $$
 DECLARE

@@ -235,9 +235,8 @@ BEGIN
                 (SELECT 'f' FROM pg_event_trigger_dropped_objects() d WHERE d.classid = 'pg_proc'::regclass AND NOT d.is_temporary LIMIT 1)), true),
             set_config('quorate.dropped_names', names, true), CASE WHEN names IS NOT NULL THEN set_config('quorate.has_dropped', 'on', true) END;
     PERFORM quorate.forget_dropped(), quorate.note_dropped_keys(), quorate.refuse_dropped_hashed();
-    -- CASCADE may take a key's column, and no event reports that table as altered. An earlier version would leave its identity.
-    PERFORM quorate.identify(array_agg(d.objid)) FROM pg_event_trigger_dropped_objects() d WHERE d.objsubid > 0 AND NOT d.original
-     HAVING count(*) > 0 AND (SELECT l.level FROM quorate.level l) >= /* catalog.LevelValues */;
+    -- CASCADE may take a key's column, and no event reports that table as altered.
+    PERFORM quorate.identify(array_agg(d.objid)) FROM pg_event_trigger_dropped_objects() d WHERE d.objsubid > 0 AND NOT d.original HAVING count(*) > 0;
     PERFORM quorate.fit_reports(d.objid) FROM (SELECT DISTINCT d.objid FROM pg_event_trigger_dropped_objects() d WHERE d.objsubid > 0) d;
     IF quorate.is_replay() THEN
         PERFORM quorate.remember_dropped();

@@ -122,7 +122,6 @@ END $$;
 -- complete_tables completes the hidden triggers and replica identities of the command's tables. It
 -- reports whether one has a virtual column (virtual), or an expression in an index, a column or its
 -- partition key (derives).
-DROP FUNCTION IF EXISTS quorate.inspect_tables(text, oid[], oid[], boolean), quorate.collect_effects(text, jsonb, oid[], text, boolean, text);
 CREATE OR REPLACE FUNCTION quorate.complete_tables(tag text, tables oid[], indexes oid[], temps boolean,
     OUT virtual boolean, OUT derives boolean)
 LANGUAGE plpgsql AS $$
@@ -233,9 +232,8 @@ BEGIN
         HINT = 'Run the command on the table that the long values belong to, for example ALTER TABLE … SET (toast.autovacuum_enabled = off).';
 END $$;
 
--- admit_ddl refuses a command that this region may not run, or that no other region could.
--- It returns false for one about an invalid index that only this region has.
-CREATE OR REPLACE FUNCTION quorate.admit_ddl(tag text, text_of text, own_log text, derives boolean) RETURNS boolean
+-- vet_ddl refuses a command that this region may not run, or that no other region could.
+CREATE OR REPLACE FUNCTION quorate.vet_ddl(tag text, text_of text, own_log text, derives boolean) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
     IF own_log IS NULL AND NOT quorate.is_open() THEN
@@ -244,8 +242,8 @@ BEGIN
     IF derives OR tag IN ('CREATE FUNCTION', 'ALTER FUNCTION', 'ALTER ROUTINE', 'CREATE PROCEDURE', 'ALTER PROCEDURE', 'CREATE OPERATOR', 'CREATE VIEW', 'ALTER VIEW', 'ALTER DOMAIN') THEN
         PERFORM quorate.refuse_custom_settings(tag);
     END IF;
-    IF tag IN ('CREATE INDEX', 'ALTER INDEX', 'COMMENT') AND quorate.about_invalid_index(tag) THEN
-        RETURN false;
+    IF tag IN ('CREATE INDEX', 'ALTER INDEX') THEN
+        PERFORM quorate.refuse_invalid_partition_index(tag);
     END IF;
     IF tag IN ('CREATE INDEX', 'CREATE TRIGGER', 'ALTER TABLE') THEN
         IF tag <> 'ALTER TABLE' OR text_of !~* '\mpartition\M' COLLATE "C" OR NOT quorate.says(text_of, '\m(attach|detach)\s+partition\M') THEN
@@ -267,7 +265,6 @@ BEGIN
     ELSIF tag = 'CREATE EXTENSION' THEN
         PERFORM quorate.refuse_unworkable_extensions();
     END IF;
-    RETURN true;
 END $$;
 
 -- exact_drop returns a DROP that names just the permanent objects that were dropped.
@@ -519,24 +516,18 @@ BEGIN
         PERFORM quorate.refuse_ambiguous_types(tag, context);
     END IF;
     IF tag IN ('CREATE TABLE AS', 'SELECT INTO', 'CREATE MATERIALIZED VIEW', 'REFRESH MATERIALIZED VIEW') THEN
-        -- Until all regions are upgraded, each runs the query of a view itself, as in
-        -- the first version.
-        IF tag IN ('CREATE TABLE AS', 'SELECT INTO') OR (SELECT l.level FROM quorate.level l) >= /* catalog.LevelGlobals */ THEN
-            IF made.lasting THEN
-                PERFORM quorate.capture_query_result(tag, caller, own_log, context, made.objects), quorate.send_facts(tag),
-                        quorate.note_footprint(tag, caller, NULL, NULL);
-            END IF;
-            RETURN;
+        IF made.lasting THEN
+            PERFORM quorate.capture_query_result(tag, caller, own_log, context, made.objects), quorate.send_facts(tag),
+                    quorate.note_footprint(tag, caller, NULL, NULL);
         END IF;
+        RETURN;
     END IF;
     text_of := quorate.lasting_statement(tag, caller, context, made.lasting, made.temps);
     IF text_of IS NULL THEN
         RETURN;
     END IF;
     IF quorate.lost_features() <> '{}' THEN PERFORM quorate.require_for_ddl(tag, caller->>'role', text_of); END IF;
-    IF NOT quorate.admit_ddl(tag, text_of, own_log, traits.derives) THEN
-        RETURN;
-    END IF;
+    PERFORM quorate.vet_ddl(tag, text_of, own_log, traits.derives);
     IF (CASE tag WHEN 'CREATE TABLE' THEN text_of ~* '\mlike\M' COLLATE "C"
                  ELSE made.indexes IS NOT NULL OR tag = 'ALTER TABLE' AND text_of ~* '\m(?:attach|unique|primary|exclude)\M' COLLATE "C" END) THEN
         IF made.indexes IS NOT NULL OR quorate.says(text_of, '[(,]\s*like\M|\m(?:attach|unique|primary|exclude)\M') THEN

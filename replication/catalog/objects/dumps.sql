@@ -1,9 +1,7 @@
 -- No dump has anything of the schemas quorate and quorate_fence. pg_dump leaves out the members of an extension, and the
 -- functions that are an internal part of another object. So rows in pg_depend make the schemas and their relations members
 -- of plpgsql, and their functions parts of it. See decision 0186.
---
--- Such an object cannot be dropped. Earlier versions do not know that, so it begins with the log level at which they
--- refuse the database.
+-- Such an object cannot be dropped.
 
 -- own_objects lists these objects, each with the kind of dependency that hides it. It leaves out the tables that a restore
 -- and quorate undo create for a while. A sequence is listed twice: as a part, information_schema takes it for that of an identity
@@ -89,11 +87,11 @@ BEGIN
     PERFORM quorate.guard_tables(), quorate.set_privileges(), quorate.hide_privileges();
 END $$;
 
--- hide_from_dumps hides all objects, if the log has the level for that. It only reads if they are hidden already.
+-- hide_from_dumps hides all objects. It only reads if they are hidden already.
 CREATE OR REPLACE FUNCTION quorate.hide_from_dumps() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF (SELECT l.level FROM quorate.level l) >= /* catalog.LevelUnfinished */ AND NOT EXISTS (SELECT FROM quorate.anchor) THEN
+    IF NOT EXISTS (SELECT FROM quorate.anchor) THEN
         INSERT INTO pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
         SELECT x.tableoid, x.oid, 0, 'pg_namespace'::regclass, 'pg_catalog'::regnamespace, 0, 'i' FROM pg_extension x WHERE x.extname = 'plpgsql';
         UPDATE pg_attribute a SET atttypid = 'regproc'::regtype WHERE a.attrelid = 'quorate.stops_pg_upgrade'::regclass AND a.attnum = 1;

@@ -13,7 +13,6 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- permit_holders returns the running transactions that have read the permit, among some or, with null, among all.
-DROP FUNCTION IF EXISTS quorate.early_holders(text[], boolean);
 CREATE OR REPLACE FUNCTION quorate.permit_holders(among text[]) RETURNS TABLE (virtual_id text, pid integer)
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT l.virtualtransaction, l.pid FROM pg_locks l JOIN pg_database d ON d.oid = l.database AND d.datname = current_database()

@@ -16,15 +16,10 @@ BEGIN
         HINT = 'Use ALTER TYPE to add or rename a label. To remove one, create a type without it, change the columns to that type, and drop the old type.';
 END $$;
 
--- guard_enums creates the trigger once the log has level 11. Until then a region may go back to a version whose
--- uninstall does not know it, and PostgreSQL drops no trigger of a catalog.
-CREATE OR REPLACE FUNCTION quorate.guard_enums() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DO $$
 BEGIN
-    IF (SELECT l.level FROM quorate.level l) >= /* catalog.LevelUnfinished */
-       AND NOT EXISTS (SELECT FROM pg_trigger t WHERE t.tgrelid = 'pg_enum'::regclass AND t.tgname = 'quorate_refuse') THEN
-        PERFORM quorate.add_trigger('pg_enum'::regclass, 'quorate_refuse', 'quorate.refuse_enum_write()'::regprocedure, 28, 'A'); -- AFTER INSERT OR UPDATE OR DELETE
-        UPDATE pg_class c SET relhastriggers = true WHERE c.oid = 'pg_enum'::regclass;
+    IF NOT EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = 'pg_catalog.pg_enum'::pg_catalog.regclass AND t.tgname = 'quorate_refuse') THEN
+        PERFORM quorate.add_trigger('pg_catalog.pg_enum'::pg_catalog.regclass, 'quorate_refuse', 'quorate.refuse_enum_write()'::pg_catalog.regprocedure, 28, 'A'); -- AFTER INSERT OR UPDATE OR DELETE
+        UPDATE pg_catalog.pg_class c SET relhastriggers = true WHERE c.oid = 'pg_catalog.pg_enum'::pg_catalog.regclass;
     END IF;
 END $$;
-SELECT quorate.guard_enums();

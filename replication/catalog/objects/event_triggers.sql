@@ -136,7 +136,7 @@ BEGIN
             PERFORM quorate.note_dropped_owned();
         END IF;
         -- The command has done its work. If a trigger of the application fires next, what that does must follow
-        -- the command in the log. So ddl_end_capture runs now, where it has a trigger for this: see watch_drops.
+        -- the command in the log. So ddl_end_capture runs now: see "!quorate_ddl_drop_capture".
         -- Most commands in the script of an extension set no notes aside, so their mark would count for the script.
         PERFORM pg_catalog.set_config('quorate.caller', CASE WHEN NOT quorate.is_replay()
             AND coalesce(pg_catalog.current_setting('quorate.in_script', true), '') OPERATOR(pg_catalog.<>) 'on' AND EXISTS (
@@ -260,8 +260,7 @@ BEGIN
     END IF;
 END $$;
 
--- This function is not in quorate_fence. An older `quorate uninstall`, which does not know its
--- trigger, would drop the trigger with that schema, and with the trigger the extension plpgsql.
+-- quorate_number_types gives new types the OIDs that they have in every region.
 CREATE OR REPLACE FUNCTION pg_catalog.quorate_number_types() RETURNS event_trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on AS $$
 BEGIN
@@ -270,59 +269,30 @@ BEGIN
     END IF;
 END $$;
 
--- The triggers of one event fire in the order of their names. An application's event
--- triggers may run commands themselves; ours fire first, so that the log has the outer
--- command before those.
+-- The triggers of one event fire in the order of their names. An application's event triggers may run commands themselves;
+-- ours fire first, so that the log has the outer command before those. Those that guess or capture follow those that note the caller.
 CREATE EVENT TRIGGER "!quorate_ddl_start" ON ddl_command_start EXECUTE FUNCTION quorate_fence.ddl_start();
+CREATE EVENT TRIGGER "!quorate_ddl_start_guess" ON ddl_command_start WHEN TAG IN ('CREATE INDEX') EXECUTE FUNCTION quorate_fence.guess();
 CREATE EVENT TRIGGER "!quorate_ddl_drop" ON sql_drop EXECUTE FUNCTION quorate_fence.ddl_drop();
+CREATE EVENT TRIGGER "!quorate_ddl_drop_capture" ON sql_drop EXECUTE FUNCTION quorate_fence.ddl_end_capture();
 CREATE EVENT TRIGGER "!quorate_table_rewrite" ON table_rewrite EXECUTE FUNCTION quorate_fence.table_rewrite();
+CREATE EVENT TRIGGER "!quorate_table_rewrite_guess" ON table_rewrite WHEN TAG IN ('ALTER TABLE') EXECUTE FUNCTION quorate_fence.guess();
 CREATE EVENT TRIGGER "!quorate_ddl_end" ON ddl_command_end EXECUTE FUNCTION quorate_fence.ddl_end();
 CREATE EVENT TRIGGER "!quorate_ddl_end_capture" ON ddl_command_end EXECUTE FUNCTION quorate_fence.ddl_end_capture();
-ALTER EVENT TRIGGER "!quorate_ddl_start" ENABLE ALWAYS;
-ALTER EVENT TRIGGER "!quorate_ddl_drop" ENABLE ALWAYS;
-ALTER EVENT TRIGGER "!quorate_table_rewrite" ENABLE ALWAYS;
-ALTER EVENT TRIGGER "!quorate_ddl_end" ENABLE ALWAYS;
-ALTER EVENT TRIGGER "!quorate_ddl_end_capture" ENABLE ALWAYS;
+-- This one fires after the application's, because pg_event_trigger_ddl_commands() omits a type whose OID has changed.
+CREATE EVENT TRIGGER "~quorate_number_types" ON ddl_command_end WHEN TAG IN ('CREATE TYPE', 'CREATE DOMAIN', 'ALTER TYPE') EXECUTE FUNCTION pg_catalog.quorate_number_types();
 
--- keep_event_trigger makes an event trigger a member of an extension. Members can be dropped only with it, and no dump contains them.
--- Otherwise a restore with pg_restore --clean would remove the event triggers, and DDL
--- would no longer be replicated. The extension is the one that their functions need.
-CREATE OR REPLACE FUNCTION quorate.keep_event_trigger(trigger_name name) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DO $$
+DECLARE
+    ours pg_catalog.name;
 BEGIN
-    INSERT INTO pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
-    SELECT 'pg_event_trigger'::regclass, e.oid, 0, 'pg_extension'::regclass, x.oid, 0, 'e'
-      FROM pg_event_trigger e, pg_extension x WHERE e.evtname = trigger_name AND x.extname = 'plpgsql';
+    FOR ours IN SELECT e.evtname FROM pg_catalog.pg_event_trigger e WHERE e.evtname ~ '^[!~]quorate' LOOP
+        EXECUTE pg_catalog.format('ALTER EVENT TRIGGER %I ENABLE ALWAYS', ours);
+    END LOOP;
 END $$;
-SELECT quorate.keep_event_trigger(e.evtname) FROM pg_catalog.pg_event_trigger e WHERE e.evtname LIKE '!quorate%';
 
--- watch_types creates the trigger that renumbers types, once the log has level 6: until then a
--- region may go back to a version that does not know it. It fires after the application's,
--- because pg_event_trigger_ddl_commands() omits a type whose OID has changed.
-CREATE OR REPLACE FUNCTION quorate.watch_types() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    IF (SELECT l.level FROM quorate.level l) < /* catalog.LevelSameServer */
-       OR EXISTS (SELECT FROM pg_event_trigger e WHERE e.evtname = '~quorate_number_types') THEN
-        RETURN;
-    END IF;
-    CREATE EVENT TRIGGER "~quorate_number_types" ON ddl_command_end WHEN TAG IN ('CREATE TYPE', 'CREATE DOMAIN', 'ALTER TYPE') EXECUTE FUNCTION quorate_number_types();
-    ALTER EVENT TRIGGER "~quorate_number_types" ENABLE ALWAYS;
-    PERFORM quorate.keep_event_trigger('~quorate_number_types');
-END $$;
-SELECT quorate.watch_types();
-
--- watch_drops creates the trigger that captures a command before the application's triggers on sql_drop fire,
--- once the log has level 11, for the same reason. Its name follows that of the trigger that records the caller.
-CREATE OR REPLACE FUNCTION quorate.watch_drops() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    IF (SELECT l.level FROM quorate.level l) < /* catalog.LevelUnfinished */
-       OR EXISTS (SELECT FROM pg_event_trigger e WHERE e.evtname = '!quorate_ddl_drop_capture') THEN
-        RETURN;
-    END IF;
-    CREATE EVENT TRIGGER "!quorate_ddl_drop_capture" ON sql_drop EXECUTE FUNCTION quorate_fence.ddl_end_capture();
-    ALTER EVENT TRIGGER "!quorate_ddl_drop_capture" ENABLE ALWAYS;
-    PERFORM quorate.keep_event_trigger('!quorate_ddl_drop_capture');
-END $$;
-SELECT quorate.watch_drops(), quorate.watch_long_commands();
+-- Members of an extension can be dropped only with it, and no dump contains them. Otherwise pg_restore --clean would remove the
+-- event triggers, and DDL would no longer be replicated. The extension is the one that their functions need.
+INSERT INTO pg_catalog.pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
+SELECT e.tableoid, e.oid, 0, x.tableoid, x.oid, 0, 'e'
+  FROM pg_catalog.pg_event_trigger e, pg_catalog.pg_extension x WHERE e.evtname ~ '^[!~]quorate' AND x.extname = 'plpgsql';

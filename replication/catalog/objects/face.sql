@@ -17,7 +17,7 @@ CREATE OR REPLACE VIEW quorate.regions AS
 CREATE OR REPLACE VIEW quorate.lag AS
     SELECT r.shard, r.region, r.lag_slots, r.lag_seconds, r.published_at FROM quorate.regions r;
 
--- The codes are no column of the views above: an earlier binary could not put its own definition of a
+-- The codes are no column of the views above: the last release could not put its own definition of a
 -- view with more columns back, and a region may return to it until the log level has risen.
 CREATE OR REPLACE VIEW quorate.problems AS
     SELECT p.shard, r.region, c.code, p.at AS published_at

@@ -1,5 +1,4 @@
--- shard lists the shards beside that of quorate.identity: see shards.sql. It is no
--- migration: an earlier version can use the database as long as the table is empty.
+-- shard lists the shards beside that of quorate.identity: see shards.sql.
 CREATE TABLE IF NOT EXISTS quorate.shard (
     name    text PRIMARY KEY,
     number  integer NOT NULL UNIQUE, -- of its group
@@ -40,7 +39,7 @@ CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.opened OWNED BY quorate.open.coun
 CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.opened_below OWNED BY quorate.open.counter;
 
 -- tags_from is a short cut of the same kind for quorate.quick_tag: a moment just after this region's
--- opening, in microseconds. It has a value only while the fence is open, and from log level 11 on.
+-- opening, in microseconds. It has a value only while the fence is open.
 CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.tags_from OWNED BY quorate.open.counter;
 
 -- started returns when the server started, as quorate.opened holds it, and announces whether this
@@ -216,8 +215,7 @@ CREATE OR REPLACE FUNCTION quorate.note_opened() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF EXISTS (SELECT FROM quorate.open o WHERE o.shard = quorate.shard() AND o.postmaster_start = pg_postmaster_start_time()) THEN
-        PERFORM setval('quorate.tags_from', coalesce((1e6 * extract(epoch FROM t.opened))::bigint, 0) + 1000)
-           FROM quorate.level l LEFT JOIN quorate.opening_time t ON t.shard = quorate.shard() WHERE l.level >= /* catalog.LevelUnfinished */;
+        PERFORM setval('quorate.tags_from', coalesce((SELECT (1e6 * extract(epoch FROM t.opened))::bigint FROM quorate.opening_time t WHERE t.shard = quorate.shard()), 0) + 1000);
         PERFORM setval('quorate.opened_below', pg_snapshot_xmax(pg_current_snapshot())::text::bigint);
         PERFORM setval('quorate.opened', quorate.started());
     END IF;

@@ -166,7 +166,6 @@ CREATE OR REPLACE FUNCTION quorate.class_of(object bigint) RETURNS oid LANGUAGE 
 CREATE OR REPLACE FUNCTION quorate.id_of(object bigint) RETURNS oid LANGUAGE sql IMMUTABLE RETURN (object & 4294967295)::oid;
 
 -- changed_objects lists what a command has created or changed. The server does not report the members of a new extension.
-DROP FUNCTION IF EXISTS quorate.command_objects(text);
 CREATE OR REPLACE FUNCTION quorate.changed_objects(tag text) RETURNS bigint[]
 LANGUAGE plpgsql STABLE AS $$
 DECLARE
@@ -233,7 +232,6 @@ END $$;
 
 -- keys_of_dependencies returns the keys of what the command's objects and their parts newly depend on. That finds the names in string
 -- constants, too. A type counts with all types within it, because values have their names and labels.
-DROP FUNCTION IF EXISTS quorate.dependency_keys(text, text[]);
 CREATE OR REPLACE FUNCTION quorate.keys_of_dependencies(tag text, objects bigint[], path text[], OUT reads text[], OUT locked text[], OUT writes text[])
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -343,7 +341,6 @@ BEGIN
 END $$;
 
 -- keys_of_objects returns the keys of the objects that a command has created or changed.
-DROP FUNCTION IF EXISTS quorate.object_keys(text, text[], text[], text[]);
 CREATE OR REPLACE FUNCTION quorate.keys_of_objects(tag text, role text, objects bigint[], tokens text[], words text[], path text[],
     OUT reads text[], OUT locked text[], OUT writes text[])
 LANGUAGE plpgsql AS $$
@@ -538,7 +535,6 @@ END $$;
 --
 -- The server looks a relation up again when it has waited for its lock. So the locked keys are compared only from the end of the
 -- command on, and a command that has waited for another one succeeds.
-DROP FUNCTION IF EXISTS quorate.record_footprint(text, jsonb, text);
 CREATE OR REPLACE FUNCTION quorate.note_footprint(tag text, caller jsonb, statement text, described text[]) RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE

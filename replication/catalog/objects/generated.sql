@@ -38,20 +38,16 @@ BEGIN
 END $$;
 
 -- reported_columns returns the stored generated columns of a table whose values travel. These are all of them, because a stored
--- value need not equal its expression: PostgreSQL computes no row again when a type changes. Earlier versions take only the unproved ones.
+-- value need not equal its expression: PostgreSQL computes no row again when a type changes.
 CREATE OR REPLACE FUNCTION quorate.reported_columns(relation oid) RETURNS smallint[]
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF (SELECT l.level FROM quorate.level l) < /* catalog.LevelAllGenerated */ THEN
-        RETURN quorate.unproved_columns(relation);
-    END IF;
     RETURN ARRAY(SELECT DISTINCT a.attnum FROM pg_attribute a WHERE a.attrelid = relation AND a.attgenerated = 's' ORDER BY 1);
 END $$;
 
--- replayed_columns tells replay about the stored generated columns of a table. While the log cannot have their values, it
--- returns none, and replay computes them at each update.
+-- replayed_columns tells replay about the stored generated columns of a table.
 CREATE OR REPLACE FUNCTION quorate.replayed_columns(relation oid) RETURNS TABLE (number smallint, reported boolean)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT a.attnum, a.attnum = ANY (r.columns) FROM quorate.reported_columns(relation) r (columns), pg_attribute a, quorate.level l
-     WHERE a.attrelid = relation AND a.attgenerated = 's' AND l.level >= /* catalog.LevelValues */
+    SELECT a.attnum, a.attnum = ANY (r.columns) FROM quorate.reported_columns(relation) r (columns), pg_attribute a
+     WHERE a.attrelid = relation AND a.attgenerated = 's'
 $$;

@@ -3,11 +3,11 @@
 -- command, and by the leader's sidecar before it confirms a commit that wrote these catalogs.
 -- If it changed, it is sent, in the transaction that compared it. Of many roles only some are: see role_changes.sql.
 
--- globals_of is the query of package globals, as far as the level of the log carries its result.
+-- globals_of is the query of package globals.
 -- It leaves out the roles that the cluster has dropped, and that this server could only put aside.
 CREATE OR REPLACE FUNCTION quorate.globals_of(text[]) RETURNS jsonb
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $state$
-SELECT s.state - (SELECT CASE WHEN l.level >= /* catalog.LevelLabels */ THEN '{}' WHEN l.level >= /* catalog.LevelSameServer */ THEN '{labels}' ELSE '{labels,server}' END::text[] FROM quorate.level l)
+SELECT s.state
     || CASE WHEN EXISTS (SELECT FROM pg_authid a WHERE a.rolname ~ '^quorate_dropped_[0-9]+$')
             THEN jsonb_build_object('roles', jsonb_path_query_array(s.state, '$.roles[*] ? (!(@.name like_regex "^quorate_dropped_[0-9]+$"))')) ELSE '{}' END FROM (
 /* globals.Query */
@@ -17,12 +17,6 @@ $state$;
 CREATE OR REPLACE FUNCTION quorate.globals_state() RETURNS jsonb
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS
 $$ BEGIN RETURN quorate.globals_of(NULL) || quorate.further_properties(); END $$;
-
--- carries_labels reports whether the log has the security labels of roles and databases. They count only from then on, so
--- that the level's rise sends those that exist. The function is volatile, so that it runs only if there is a label.
-CREATE OR REPLACE FUNCTION quorate.carries_labels() RETURNS boolean
-LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS
-$$ BEGIN RETURN (SELECT l.level >= /* catalog.LevelLabels */ FROM quorate.level l); END $$;
 
 -- standing has a value that changes whenever a row of these catalogs is written. Of each row it
 -- reads only the position and the transaction that wrote it. The database in which the sidecar tries whether the schema
@@ -34,11 +28,10 @@ CREATE OR REPLACE VIEW quorate.standing AS
         UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (1::bigint << 40)) FROM pg_catalog.pg_db_role_setting
         UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (2::bigint << 40)) FROM pg_catalog.pg_parameter_acl
         UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (3::bigint << 40)) FROM pg_catalog.pg_shdescription
-        UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (7::bigint << 40)) FROM pg_catalog.pg_shseclabel WHERE quorate.carries_labels()
+        UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (7::bigint << 40)) FROM pg_catalog.pg_shseclabel
         UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (4::bigint << 40)) FROM pg_catalog.pg_event_trigger
         UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (5::bigint << 40)) FROM pg_catalog.pg_database WHERE datname = current_database()
-        UNION ALL SELECT hashtextextended(datname, 6) FROM pg_catalog.pg_database
-                   WHERE pg_catalog.right(datname, 12) <> '_quorate_try' AND (SELECT l.level FROM quorate.level l) >= /* catalog.LevelSameServer */) s;
+        UNION ALL SELECT hashtextextended(datname, 6) FROM pg_catalog.pg_database WHERE pg_catalog.right(datname, 12) <> '_quorate_try') s;
 
 CREATE OR REPLACE FUNCTION quorate.globals_mark() RETURNS bigint
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS
@@ -52,8 +45,6 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
                         AND d.classid = class AND d.objid = object AND d.objsubid = 0 AND d.deptype = 'o'),
                     CASE WHEN quorate.writer_of(class, object) IS NOT NULL THEN 10::oid END)
 $$;
-
-DROP FUNCTION IF EXISTS quorate.owns_something(oid);
 
 -- quorate.sent_with_ddl has a row for each transaction that has sent the state itself. Row 0 lists
 -- the commits that still waited, unseen by other sessions, when the sidecar sent a state that
@@ -189,18 +180,6 @@ BEGIN
                        AND NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = d.objid AND d.classid = 'pg_class'::regclass AND c.relpersistence = 't' OFFSET 0)
                      LIMIT 1) d
     ON CONFLICT DO NOTHING;
-END $$;
-
--- Earlier versions have recorded these too.
-DO $$
-DECLARE
-    concerned pg_catalog.oid[];
-BEGIN
-    WITH gone AS (DELETE FROM quorate.owned WHERE classid IN ('pg_catalog.pg_default_acl'::pg_catalog.regclass, 'pg_catalog.pg_user_mapping'::pg_catalog.regclass) RETURNING role)
-    SELECT pg_catalog.array_agg(role) INTO concerned FROM gone;
-    IF concerned IS NOT NULL THEN
-        PERFORM quorate.note_owned(concerned);
-    END IF;
 END $$;
 
 -- forget_dropped deletes the records of objects that the command has just dropped, and
@@ -405,9 +384,6 @@ DECLARE
     names      jsonb;
     sent_roles text[]; -- null: all
 BEGIN
-    IF (SELECT l.level FROM quorate.level l) < /* catalog.LevelGlobals */ THEN
-        RETURN false;
-    END IF;
     mark := quorate.globals_mark();
     IF client AND NOT quorate.has_sent(mark) THEN
         PERFORM quorate.await_sent(false);
@@ -507,7 +483,6 @@ $$;
 
 -- keep_globals_of records the current state as the one that was last applied, or without arguments as the one that
 -- send_state has just sent. changed is that of record_roles.
-DROP FUNCTION IF EXISTS quorate.keep_globals(text[], text[]);
 CREATE OR REPLACE FUNCTION quorate.keep_globals_of(sent_roles text[] DEFAULT NULL, sent_event_triggers text[] DEFAULT NULL, changed text[] DEFAULT NULL) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -546,7 +521,6 @@ CREATE OR REPLACE VIEW quorate.globals_look AS
 -- and records it if it has changed, or in any case if anyway is true. Both must happen
 -- in one snapshot (REPEATABLE READ), because a change between them would be recorded
 -- and never sent. The snapshot includes the commits ahead, which other sessions do not see yet.
-DROP FUNCTION IF EXISTS quorate.announce_globals(boolean);
 CREATE OR REPLACE FUNCTION quorate.announce_globals(anyway boolean, ahead xid8[], OUT sent boolean)
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

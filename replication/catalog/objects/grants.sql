@@ -3,7 +3,7 @@
 -- See decision 0222.
 
 -- public_functions names the functions of schema quorate that every role may call. A function needs that if the manual has
--- it, or if the fence, an event trigger or a wrapper calls it with the client's rights. Earlier versions rely on the others.
+-- it, or if the fence, an event trigger or a wrapper calls it with the client's rights. Release 0.9 relies on the others.
 CREATE OR REPLACE FUNCTION quorate.public_functions() RETURNS name[] LANGUAGE sql IMMUTABLE RETURN '{
     applied_slot, leader, outcome, read_after, shard_of, trace, transaction_id,
     committed_in, log_complete, log_named, log_of, namesakes, parse_transaction_id, shard,
@@ -12,7 +12,7 @@ CREATE OR REPLACE FUNCTION quorate.public_functions() RETURNS name[] LANGUAGE sq
     begin_own, ddl_drop, ddl_start, drop_own, is_bookkeeping, is_further, is_open, is_replay, is_sidecar, has_origin, keep_fence, loosen, may_be_own, note_dropped_owned, note_names, note_rewrite,
     refuse_apart, refuse_drop, set_notes_aside, target,
     before_alter, partitioned_by_oid, keeps_snapshot, named_relation, refuse_hashed, running_alter, spelled, subcommands, weigh_rewrite, with_clock,
-    lost_features, require, require_before_ddl, require_for_ddl, require_level,
+    lost_features, require, require_before_ddl, require_for_ddl,
     bare, end_of_statement, english_context, has_tag, nested_query, next_statement, running_query, says, split,
     check_loose_message, enter_large_objects, keep_messages, large_object_created, large_object_goes, large_object_of, large_object_opened,
     large_object_page, large_object_truncated, large_object_unlinked, large_object_written, refuse_overlap,
@@ -30,16 +30,14 @@ CREATE OR REPLACE FUNCTION quorate.public_functions() RETURNS name[] LANGUAGE sq
 -- default: every dump would have the difference for the one in pg_catalog.
 --
 -- information_schema shows a table to each role that may read it, and tools take it for the application's. So clients read
--- only views and sequences, once no region can return to a version whose functions read the tables with the client's rights.
-CREATE OR REPLACE FUNCTION quorate.due_privileges(kind text, schema name, name name, sidecar oid, level integer) RETURNS TABLE (grantee oid, privilege text)
+-- only views and sequences.
+CREATE OR REPLACE FUNCTION quorate.due_privileges(kind text, schema name, name name, sidecar oid) RETURNS TABLE (grantee oid, privilege text)
 LANGUAGE sql STABLE AS $$
     SELECT p.grantee, pg_catalog.unnest(p.privileges::text[]) FROM (VALUES
         (0::oid, '{USAGE}', kind = 'SCHEMA'),
         (0, '{EXECUTE}', kind = 'FUNCTION' AND (schema <> 'quorate' OR name = ANY (quorate.public_functions()))),
         (0, '{SELECT}', kind = 'TABLE' AND name ~ '^(clients|lag|log|log_holds|log_mark|problems|regions|shards|slots|status|open_view|gate_[0-9]+_view)$'),
         (0, '{SELECT}', kind = 'SEQUENCE' AND name IN ('brake', 'opened', 'opened_below', 'reached')),
-        (0, '{SELECT}', kind = 'SEQUENCE' AND name IN ('move_by', 'move_from', 'move_to', 'tags_from') AND level < /* catalog.LevelPrivateTables */),
-        (0, '{SELECT}', kind = 'TABLE' AND name ~ '^(level|log_batch|log_columns|open|published|shard|slot_state|version|gate_[0-9]+)$' AND level < /* catalog.LevelPrivateTables */),
         ('pg_monitor'::pg_catalog.regrole, '{SELECT}', kind = 'TABLE' AND name = 'history'),
         (sidecar, '{SELECT}', kind = 'TABLE' AND name ~ '^(level|open|shard|slot_state|version|gate_[0-9]+)$'),
         (sidecar, '{SELECT,INSERT,UPDATE,DELETE}', kind = 'TABLE' AND name IN ('act', 'client', 'log_batch', 'log_columns', 'published')),
@@ -53,7 +51,6 @@ CREATE OR REPLACE FUNCTION quorate.wrong_privileges() RETURNS TABLE (kind text, 
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
     sidecar CONSTANT oid := (SELECT n.nspowner FROM pg_namespace n WHERE n.nspname = 'quorate');
-    level   CONSTANT integer := (SELECT l.level FROM quorate.level l);
 BEGIN
     RETURN QUERY
     SELECT x.kind, (pg_identify_object(o.classid, o.objid, 0)).identity, CASE w.grantee WHEN 0 THEN 'PUBLIC' ELSE w.grantee::regrole::text END, w.privilege, w.missing
@@ -67,7 +64,7 @@ BEGIN
             SELECT CASE c.relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, 'quorate', c.relname, c.relowner, c.relacl
               FROM pg_class c WHERE o.classid = 'pg_class'::regclass AND c.oid = o.objid OFFSET 0) x (kind, schema, name, owner, acl), LATERAL (
             SELECT a.grantee, a.privilege, bool_and(a.is_due) FROM (
-                SELECT d.grantee, d.privilege, true FROM quorate.due_privileges(x.kind, x.schema, x.name, sidecar, level) d
+                SELECT d.grantee, d.privilege, true FROM quorate.due_privileges(x.kind, x.schema, x.name, sidecar) d
                 UNION ALL
                 SELECT h.grantee, h.privilege_type, false FROM aclexplode(CASE WHEN cardinality(x.acl) > 0 THEN x.acl END) h) a (grantee, privilege, is_due)
              WHERE a.grantee <> x.owner GROUP BY a.grantee, a.privilege HAVING bool_and(a.is_due) = bool_or(a.is_due)) w (grantee, privilege, missing)

@@ -111,22 +111,6 @@ BEGIN
     PERFORM pg_logical_emit_message(true, 'quorate.local.padding', repeat(' ', 64 << 10)) FROM generate_series(0, 16);
 END $$;
 
--- watch_long_commands creates the triggers that guess, once the log has level 12: until then a region may go back to a
--- version that does not know them. Their names follow those of the triggers that note the caller.
-CREATE OR REPLACE FUNCTION quorate.watch_long_commands() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    IF (SELECT l.level FROM quorate.level l) < /* catalog.LevelPieces */
-       OR EXISTS (SELECT FROM pg_event_trigger e WHERE e.evtname = '!quorate_ddl_start_guess') THEN
-        RETURN;
-    END IF;
-    CREATE EVENT TRIGGER "!quorate_ddl_start_guess" ON ddl_command_start WHEN TAG IN ('CREATE INDEX') EXECUTE FUNCTION quorate_fence.guess();
-    CREATE EVENT TRIGGER "!quorate_table_rewrite_guess" ON table_rewrite WHEN TAG IN ('ALTER TABLE') EXECUTE FUNCTION quorate_fence.guess();
-    ALTER EVENT TRIGGER "!quorate_ddl_start_guess" ENABLE ALWAYS;
-    ALTER EVENT TRIGGER "!quorate_table_rewrite_guess" ENABLE ALWAYS;
-    PERFORM quorate.keep_event_trigger('!quorate_ddl_start_guess'), quorate.keep_event_trigger('!quorate_table_rewrite_guess');
-END $$;
-
 -- has_guessed_names reports whether the objects that a follower has made for a guess have the names that the leader has
 -- told. indexed is the table of CREATE INDEX, and before are the indexes that it had.
 CREATE OR REPLACE FUNCTION quorate.has_guessed_names(told jsonb, indexed text, before oid[]) RETURNS boolean

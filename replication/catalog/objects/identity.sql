@@ -70,7 +70,6 @@ BEGIN
     END LOOP;
 END $$;
 
-DROP FUNCTION IF EXISTS quorate.identify(oid);
 CREATE OR REPLACE FUNCTION quorate.identify_all() RETURNS bigint
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

@@ -1,8 +1,7 @@
 -- A concurrent build that fails leaves an invalid index. No event trigger fires for the failure nor,
--- before PostgreSQL 17, for the REINDEX that repairs the index. From log level 11 on all regions get
--- such an index: see unfinished.sql. Until then it exists in one region, which records its build in
--- quorate.index_build, and sends it with the roles when it has become valid. The functions that read
--- this table serve only builds that began below that level.
+-- before PostgreSQL 17, for the REINDEX that repairs the index. All regions get such an index: see
+-- unfinished.sql. If the probe table_changes fails, the index exists in one region, which records its build in
+-- quorate.index_build, and sends it with the roles when it has become valid.
 
 -- index_starts records the beginning of a concurrent build; the build's first
 -- transaction commits the record.
@@ -132,11 +131,8 @@ BEGIN
     END IF;
 END $$;
 
-DROP FUNCTION IF EXISTS quorate.as_elsewhere(text, text);
-
--- about_invalid_index reports whether a command concerns an index that no other region has, below log level 11.
--- It refuses a command that would attach an invalid index to a partitioned one, which no dump could restore.
-CREATE OR REPLACE FUNCTION quorate.about_invalid_index(tag text) RETURNS boolean
+-- refuse_invalid_partition_index refuses a command that would attach an invalid index to a partitioned one, which no dump could restore.
+CREATE OR REPLACE FUNCTION quorate.refuse_invalid_partition_index(tag text) RETURNS void
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     made    regclass;
@@ -146,11 +142,10 @@ BEGIN
       FROM pg_event_trigger_ddl_commands() c, unnest(CASE WHEN pg_partition_root(c.objid) IS NULL THEN ARRAY[c.objid] ELSE quorate.family(c.objid) END) t (relation)
      WHERE c.object_type = 'index' AND (SELECT r.relkind FROM pg_class r WHERE r.oid = t.relation LIMIT 1) = 'i'
        AND NOT (SELECT i.indisvalid FROM pg_index i WHERE i.indexrelid = t.relation) LIMIT 1;
-    IF made <> invalid AND tag IN ('CREATE INDEX', 'ALTER INDEX') THEN
+    IF made <> invalid THEN
         RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate %s of %s: index %s of a partition is invalid', tag, made, invalid),
             HINT = format('REINDEX INDEX %s repairs it, DROP INDEX removes it.', invalid);
     END IF;
-    RETURN coalesce(made = invalid, false) AND (SELECT l.level FROM quorate.level l) < /* catalog.LevelUnfinished */;
 END $$;
 
 -- unfinished_indexes lists the invalid indexes that recorded builds have created, and that no other

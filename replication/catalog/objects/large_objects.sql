@@ -8,7 +8,6 @@ CREATE OR REPLACE FUNCTION quorate.enter_large_objects(command text) RETURNS voi
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF quorate.lost_features() ? 'large_objects' THEN PERFORM quorate.require('large_objects'); END IF;
-    PERFORM quorate.require_level(/* catalog.LevelSameServer */, 'large objects');
     PERFORM quorate.pass(command, 0);
     LOCK TABLE pg_largeobject_metadata IN ROW EXCLUSIVE MODE;
 END $$;
@@ -167,13 +166,9 @@ BEGIN
     END IF;
 END $$;
 
--- Below level 6 an object is older than the installation, and no other region has it.
 CREATE OR REPLACE FUNCTION quorate.large_object_unlinked(object oid) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 BEGIN
-    IF (SELECT l.level FROM quorate.level l) < /* catalog.LevelSameServer */ THEN
-        RETURN;
-    END IF;
     PERFORM quorate.enter_large_objects('lo_unlink');
     -- This fails if the object exists, and keeps others from creating it until the commit.
     PERFORM quorate_lo_unlink(quorate_lo_create(object));
@@ -181,14 +176,11 @@ BEGIN
     PERFORM quorate.send('quorate.ddl.large_object', format('{"op": "unlink", "oid": %s}', object));
 END $$;
 
--- large_object_kind classifies a command on a large object for classify_ddl: as lasting, or below
--- level 6 as temporary. Other regions repeat the command, because the object has the same number.
+-- large_object_kind classifies a command on a large object for classify_ddl as lasting.
+-- Other regions repeat the command, because the object has the same number.
 CREATE OR REPLACE FUNCTION quorate.large_object_kind() RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF (SELECT l.level FROM quorate.level l) < /* catalog.LevelSameServer */ AND NOT quorate.is_replay() THEN
-        RETURN 't';
-    END IF;
     LOCK TABLE pg_largeobject_metadata IN ROW EXCLUSIVE MODE; -- see enter_large_objects
     RETURN 'l';
 END $$;

@@ -4,9 +4,7 @@
 -- times, rows, bytes and traces are null if all their elements would be 0 or null.
 -- Rows without a region are an opening, or a gap: entries before it were not recorded. In the
 -- others, opening names the region and incarnation that committed; earlier versions left it null.
---
--- It is no migration, so that the region can go back to a binary that does not know it. Such a
--- binary appends to log_batch, from where that ends.
+-- The views below also read log_batch, which release 0.1 has filled.
 CREATE UNLOGGED TABLE IF NOT EXISTS quorate.log_columns (
     shard             text NOT NULL,
     first_slot        bigint NOT NULL,
@@ -32,16 +30,6 @@ CREATE INDEX IF NOT EXISTS log_columns_written ON quorate.log_columns (written);
 ALTER TABLE quorate.log_columns ALTER slots SET STORAGE EXTERNAL, ALTER transactions SET STORAGE EXTERNAL, ALTER times SET STORAGE EXTERNAL,
     ALTER rows SET STORAGE EXTERNAL, ALTER bytes SET STORAGE EXTERNAL, ALTER traces SET STORAGE EXTERNAL;
 SELECT quorate.guard_by('quorate.log_columns', 'quorate.admit_ours()');
-
--- replace_log_columns runs when an earlier binary appends to log_batch. What it appends
--- continues log_batch and contains again what log_columns has, or begins with a gap.
-CREATE OR REPLACE FUNCTION quorate.replace_log_columns() RETURNS trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    DELETE FROM quorate.log_columns c WHERE c.shard = NEW.shard;
-    RETURN NULL;
-END $$;
-CREATE OR REPLACE TRIGGER replace_log_columns AFTER INSERT ON quorate.log_batch FOR EACH ROW EXECUTE FUNCTION quorate.replace_log_columns();
 
 -- readable_among returns those tables of a transaction whose changes the caller may know of. As in pg_stats, that needs the right
 -- to read all rows. A table that is gone has no privileges left, so only the roles that monitor the server see it.

@@ -8,7 +8,6 @@ CREATE TABLE IF NOT EXISTS quorate.last_mark (
     file     oid NOT NULL, -- RESTART and new limits give the sequence another one
     value    bigint NOT NULL
 );
-ALTER TABLE quorate.last_mark SET LOGGED; -- earlier versions made it unlogged
 SELECT quorate.guard_by('quorate.last_mark', 'quorate.admit_ours()');
 
 -- unmarked holds the farthest value that replay has stored in the column of a sequence, until a mark
@@ -89,7 +88,6 @@ END $$;
 
 -- restore_marks moves sequences that are behind what is remembered of them, before the region hands
 -- out their values. It forgets the marks: from then on clients may set the sequences back.
-DROP FUNCTION IF EXISTS quorate.restore_marks(text[], text[]);
 CREATE OR REPLACE FUNCTION quorate.restore_marks(sequences oid[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

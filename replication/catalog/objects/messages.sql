@@ -1,7 +1,7 @@
 -- keep_messages runs before an application's transactional message. If the message belongs in a
 -- log, it writes a signed mark, and capture keeps the messages that follow the mark. So the WAL
 -- itself says what is kept: a commit that is decoded again gives the same entry, whatever the
--- log level and the region's role are by then.
+-- region's role is by then.
 --
 -- Where the region takes no writes a message stays local, as a heartbeat on a follower must. But a
 -- session of listen.postgres, which quorate.awaits marks, is refused.
@@ -22,7 +22,7 @@ DECLARE
     held     bigint;
     own      text;
 BEGIN
-    IF noted = 'decided' OR quorate.is_replay() OR (SELECT l.level FROM quorate.level l) < /* catalog.LevelSameServer */ THEN
+    IF noted = 'decided' OR quorate.is_replay() THEN
         RETURN;
     END IF;
     IF NOT EXISTS (SELECT FROM quorate.shard) THEN

@@ -1,5 +1,5 @@
 -- A program that applies the changes of another server keeps its position in a replication origin. PostgreSQL writes that
--- position into the commit record, where no other region finds it, and no repair can take it back. So from log level 14 on,
+-- position into the commit record, where no other region finds it, and no repair can take it back. So
 -- wrappers of the functions of origins call those below, and the position is a row of the applier's own transaction.
 -- The wrappers run as a superuser, and pass the calls of the sidecar on to PostgreSQL. See docs/decisions/subscribers.md.
 

@@ -163,8 +163,6 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT n.log, n.slot FROM quorate.namesakes(id) n WHERE n.same LIMIT 1
 $$;
 
-DROP FUNCTION IF EXISTS quorate.committed_slot(text);
-
 -- outcome_here is outcome for a transaction of this very database that quorate.log says nothing
 -- of. PostgreSQL's own record is not enough: a restored server has forgotten commits, and a repair
 -- undoes transactions that remain committed there.

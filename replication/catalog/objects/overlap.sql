@@ -216,6 +216,3 @@ DO $$ BEGIN
         ALTER TABLE quorate.footprint ENABLE ALWAYS TRIGGER check_overlap;
     END IF;
 END $$;
-
--- Earlier versions locked or corrected some pairs of commands instead.
-DROP FUNCTION IF EXISTS quorate.named_grant(text), quorate.lock_objects(text), quorate.lock_object(oid, oid), quorate.refuse_overtaken(), quorate.await_ddl();

@@ -1,6 +1,5 @@
 -- An earlier version sent the privileges of new objects with the command, because another transaction might have changed the
 -- default privileges meanwhile. Its logs need the correction below. Today one of the two is refused: see overlap.sql.
-DROP FUNCTION IF EXISTS quorate.new_privileges();
 
 -- new_acl returns the owner and the privileges of an object whose row this transaction has written, and
 -- no row for any other object. No other transaction can change those privileges before this one ends.

@@ -1,6 +1,6 @@
 -- Replication slots of the cluster are served from the log, where a consumer may be far behind the
--- catalogs. So the log says what publications and tables were like at each change: from level 7 on,
--- and while there is a publication, a command that changes these facts is followed by a message with
+-- catalogs. So the log says what publications and tables were like at each change:
+-- while there is a publication, a command that changes these facts is followed by a message with
 -- them. Package walsend reads it. See docs/decisions/subscribers.md#0090.
 
 -- sent_fact has what the log says about each table and publication, under this region's OIDs. A
@@ -231,8 +231,7 @@ DECLARE
     this_term      text;
 BEGIN
     -- ALTER VIEW can rename the column of a table.
-    IF tag !~ ' (TABLE|SCHEMA|PUBLICATION|EXTENSION)$|^(GRANT|REVOKE|CREATE TABLE AS|SELECT INTO|ALTER (INDEX|TYPE|VIEW|MATERIALIZED VIEW)|DROP (OWNED|TYPE|DOMAIN|COLLATION))$'
-       OR (SELECT l.level FROM quorate.level l) < /* catalog.LevelRecords */ THEN
+    IF tag !~ ' (TABLE|SCHEMA|PUBLICATION|EXTENSION)$|^(GRANT|REVOKE|CREATE TABLE AS|SELECT INTO|ALTER (INDEX|TYPE|VIEW|MATERIALIZED VIEW)|DROP (OWNED|TYPE|DOMAIN|COLLATION))$' THEN
         RETURN;
     END IF;
     IF on_publication THEN
@@ -280,7 +279,7 @@ BEGIN
         RETURN;
     END IF;
     PERFORM quorate.note_begun(); -- TRUNCATE writes to pg_class like a schema change, but fires no event trigger
-    IF pg_partition_root(relation) IS NULL OR (SELECT l.level FROM quorate.level l) < /* catalog.LevelRecords */ THEN
+    IF pg_partition_root(relation) IS NULL THEN
         RETURN;
     END IF;
     SELECT t.relid INTO leaf FROM pg_partition_tree(relation) t WHERE t.isleaf AND t.level > 0 AND pg_relation_is_publishable(t.relid) LIMIT 1;

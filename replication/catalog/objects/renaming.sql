@@ -49,7 +49,6 @@ END $$;
 
 -- await_writers runs after an ALTER command. If that has changed the text of values, or the schema of tables, it waits until no
 -- transaction has uncommitted rows that are concerned, and blocks new ones. lock_timeout limits the wait, as for any lock.
-DROP FUNCTION IF EXISTS quorate.await_writers(text);
 CREATE OR REPLACE FUNCTION quorate.await_writers(tag text, statement text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

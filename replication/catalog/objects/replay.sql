@@ -106,7 +106,6 @@ END $$;
 -- right that it misses when the server refuses the statement: the leader has already
 -- checked what the role may do. It does not lend if code that the statement calls raised
 -- the refusal, because such code could then obtain any right by asking for it.
-DROP FUNCTION IF EXISTS quorate.run_with_loans(oid, text, text);
 CREATE OR REPLACE FUNCTION quorate.run_with_loans(role oid, path text, statement text, rows bigint) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lc_messages = 'C' AS $$
 DECLARE

@@ -23,43 +23,12 @@ END $$;
 --
 -- Every writer must be allowed to execute it, but nobody may pass it a row that is not stored. So it is declared as a
 -- window function: the parser accepts no plain call of that, and a call with OVER passes nulls. The executor does not care.
--- With fewer than three arguments it could serve an operator. It is not in schema quorate, where an earlier version would take
--- the writers' privilege away.
+-- With fewer than three arguments it could serve an operator.
 CREATE OR REPLACE FUNCTION quorate_fence.report_row(relation oid, header text, fields text) RETURNS integer
 LANGUAGE plpgsql STABLE WINDOW SECURITY DEFINER AS $$
 BEGIN
     RETURN CASE WHEN pg_catalog.pg_relation_is_publishable(relation)
         THEN pg_catalog.num_nulls(quorate.send('quorate.generated', pg_catalog.textcat(header, fields))) ELSE 0 END;
-END $$;
-
--- report_generated takes the place of report_row while a region may return to an earlier version, which would not keep a clause
--- in step with the table's columns. It gets the whole row, and looks up the columns that the trigger lists.
-CREATE OR REPLACE FUNCTION quorate_fence.report_generated(relation oid, stored record, is_old boolean) RETURNS integer
-LANGUAGE plpgsql WINDOW SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off
-SET "DateStyle" = 'ISO, MDY' SET "IntervalStyle" = 'postgres' SET "TimeZone" = 'UTC'
-SET extra_float_digits = 3 SET bytea_output = 'hex' SET lc_monetary = 'C' AS $$
-DECLARE
-    key       name[];
-    generated name[];
-    fields    text;
-BEGIN
-    IF pg_relation_is_publishable(relation) IS NOT TRUE OR (SELECT l.level FROM quorate.level l) < /* catalog.LevelValues */ THEN
-        RETURN 0;
-    ELSIF quorate.keeps_snapshot() THEN
-        PERFORM quorate.require_current_columns(relation);
-    END IF;
-    SELECT coalesce(array_agg(a.attname) FILTER (WHERE a.attgenerated = ''), '{}'), array_agg(a.attname) FILTER (WHERE a.attgenerated <> ''),
-           concat_ws(', ', string_agg(a.field, ', ') FILTER (WHERE a.attgenerated = ''), string_agg(a.field, ', ') FILTER (WHERE a.attgenerated <> ''))
-      INTO key, generated, fields
-      FROM pg_trigger t, LATERAL (SELECT a.attname, a.attgenerated, '($1).' || quote_ident(a.attname) AS field FROM pg_attribute a
-                                   WHERE a.attrelid = relation AND a.attnum = ANY (t.tgattr) AND NOT a.attisdropped OFFSET 0) a
-     WHERE t.tgrelid = relation AND t.tgname = 'quorate_generated';
-    IF generated IS NOT NULL THEN
-        EXECUTE 'SELECT ROW(' || fields || ')::text' INTO fields USING stored;
-        PERFORM quorate.send('quorate.generated',
-            json_build_object('relation', relation::bigint, 'old', is_old, 'key', key, 'generated', generated)::text || E'\n' || fields);
-    END IF;
-    RETURN 0;
 END $$;
 
 -- Only CREATE TRIGGER can parse a clause, so the triggers of tables are made of these. A function that reports takes the place of
@@ -70,8 +39,6 @@ DECLARE
     missing record;
 BEGIN
     FOR missing IN SELECT * FROM (VALUES
-        ('quorate_generated', 'AFTER INSERT OR UPDATE', 'NOT quorate.is_replay() AND pg_catalog.num_nulls(NEW.tableoid, NEW, false) OPERATOR(pg_catalog.<) 0'),
-        ('quorate_generated_old', 'AFTER UPDATE OR DELETE', 'NOT quorate.is_replay() AND pg_catalog.num_nulls(OLD.tableoid, OLD, true) OPERATOR(pg_catalog.<) 0'),
         ('quorate_generated_all', 'BEFORE UPDATE', 'false'),
         ('outside_replay', 'AFTER UPDATE', 'NOT quorate.is_replay()'),
         ('unchanged', 'AFTER UPDATE', 'pg_catalog.record_eq(ROW(OLD.tableoid), ROW(NEW.tableoid))'),
@@ -185,16 +152,6 @@ BEGIN
     RETURN quorate.joined_clauses('and', ARRAY[quorate.template_clause('outside_replay', relation, NULL), condition, clause]);
 END $$;
 
--- whole_row_clause returns the clause of a template, with report_generated.
-CREATE OR REPLACE FUNCTION quorate.whole_row_clause(template name, relation oid) RETURNS text
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    RETURN quorate.replace_node(
-        quorate.replace_node(quorate.template_clause(template, relation, NULL), format(':funcid %s ', 'num_nulls("any")'::regprocedure::oid),
-                             format(':funcid %s ', 'quorate_fence.report_generated(oid, record, boolean)'::regprocedure::oid)),
-        format(':vartype %s ', 'quorate.generated_template'::regtype::oid), format(':vartype %s ', (quorate.newest_class_row(relation)).reltype));
-END $$;
-
 -- due_reports returns the triggers that a table needs, in the terms of pg_trigger. The server fires quorate_generated if it
 -- computes one of the listed columns again, so not for an update of a counter. Without a key, only all values tell rows
 -- apart, the generated ones included. So such a table lists all columns, and reports its old rows too.
@@ -242,10 +199,7 @@ BEGIN
     END IF;
     proved := ARRAY(SELECT g FROM unnest(generated) g WHERE g <> ALL (unproved) ORDER BY 1);
     columns := array_to_string(ARRAY(SELECT unnest(key || CASE WHEN keyless THEN generated ELSE unproved END) ORDER BY 1), ' ');
-    IF (SELECT l.level FROM quorate.level l) < /* catalog.LevelAllGenerated */ THEN
-        RETURN QUERY SELECT 'quorate_generated', after_insert_or_update, columns, quorate.whole_row_clause('quorate_generated', relation)
-            UNION ALL SELECT 'quorate_generated_old', after_update_or_delete, '', quorate.whole_row_clause('quorate_generated_old', relation) WHERE keyless;
-    ELSIF keyless THEN
+    IF keyless THEN
         RETURN QUERY SELECT 'quorate_generated', CASE unproved WHEN '{}' THEN after_update ELSE after_insert_or_update END, columns,
                              quorate.report_clause(relation, key, generated, false, unproved = '{}', NULL)
             UNION ALL SELECT 'quorate_generated_old', after_update_or_delete, '', quorate.report_clause(relation, key, generated, true, false, NULL);
@@ -265,12 +219,8 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.node_tree(text) RETURNS pg_node_tree LANGUAGE internal STRICT IMMUTABLE AS 'byteasend';
 
 -- write_reports gives a table that has none of them its triggers. Each depends on the function that reports, and so goes with that.
-DROP FUNCTION IF EXISTS quorate.write_report(oid, text, text);
 CREATE OR REPLACE FUNCTION quorate.write_reports(relation oid) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    reporter CONSTANT oid := CASE WHEN (SELECT l.level FROM quorate.level l) < /* catalog.LevelAllGenerated */
-        THEN 'quorate_fence.report_generated(oid, record, boolean)'::regprocedure ELSE 'quorate_fence.report_row(oid, text, text)'::regprocedure END;
 BEGIN
     WITH made AS (
         INSERT INTO pg_trigger (oid, tgrelid, tgparentid, tgname, tgfoid, tgtype, tgenabled, tgisinternal, tgconstrrelid,
@@ -280,7 +230,7 @@ BEGIN
           FROM quorate.due_reports(relation) d RETURNING oid)
     INSERT INTO pg_depend (classid, objid, objsubid, refclassid, refobjid, refobjsubid, deptype)
     SELECT 'pg_trigger'::regclass, m.oid, 0, r.class, r.object, 0, r.kind::"char"
-      FROM made m, (VALUES ('pg_class'::regclass, relation, 'a'), ('pg_proc'::regclass, reporter, 'n')) r (class, object, kind);
+      FROM made m, (VALUES ('pg_class'::regclass, relation, 'a'), ('pg_proc'::regclass, 'quorate_fence.report_row(oid, text, text)'::regprocedure::oid, 'n')) r (class, object, kind);
 END $$;
 
 -- has_report reports whether a table has the trigger quorate_generated now, whatever the transaction's snapshot shows.
@@ -303,14 +253,14 @@ DECLARE
 BEGIN
     IF quorate.keeps_snapshot() AND quorate.has_report(relation) THEN
         PERFORM quorate.refuse_old_snapshot('the triggers', relation) FROM quorate.level l WHERE quorate.is_replaced(l.xmax);
-        PERFORM quorate.require_current_columns(relation) FROM quorate.level l WHERE l.level >= /* catalog.LevelAllGenerated */;
+        PERFORM quorate.require_current_columns(relation);
     END IF;
     IF ARRAY(SELECT concat_ws(' ', d.name, d.events, d.columns, d.clause) FROM quorate.due_reports(relation) d ORDER BY d.name COLLATE "C")
        = ARRAY(SELECT concat_ws(' ', t.tgname, t.tgtype, t.tgattr, t.tgqual, CASE WHEN t.tgenabled <> 'A' OR NOT t.tgisinternal THEN 'off' END) COLLATE "default"
                  FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = ANY (names) ORDER BY t.tgname) THEN
         RETURN;
     ELSIF quorate.keeps_snapshot() THEN
-        PERFORM quorate.require_current_columns(relation) FROM quorate.level l WHERE l.level >= /* catalog.LevelAllGenerated */;
+        PERFORM quorate.require_current_columns(relation);
     END IF;
     WITH gone AS (DELETE FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = ANY (names) RETURNING t.oid)
     DELETE FROM pg_depend d WHERE d.classid = 'pg_trigger'::regclass AND d.objid = ANY (ARRAY(TABLE gone));
@@ -359,25 +309,4 @@ CREATE OR REPLACE FUNCTION quorate.fit_all_reports() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     PERFORM quorate.fit_reports(g.attrelid) FROM (SELECT DISTINCT a.attrelid FROM pg_attribute a WHERE a.attgenerated = 's') g;
-END $$;
-
--- report_at_level fits them when the log reaches the level at which all columns are reported. Its locks keep out changes of columns,
--- and no reader or writer. The leader does not wait for one, which could end a migration with a deadlock: its sidecar tries again.
-CREATE OR REPLACE FUNCTION quorate.report_at_level() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    relation regclass;
-BEGIN
-    IF current_setting('server_version_num')::integer >= 180000 THEN
-        RETURN;
-    END IF;
-    FOR relation IN SELECT c.oid FROM pg_class c WHERE c.relkind = 'r' AND c.relpersistence <> 't'
-                       AND c.oid IN (SELECT a.attrelid FROM pg_attribute a WHERE a.attgenerated = 's') LOOP
-        BEGIN
-            EXECUTE format('LOCK TABLE ONLY %s IN ACCESS SHARE MODE %s', relation, CASE WHEN NOT quorate.is_replay() THEN 'NOWAIT' END);
-        EXCEPTION WHEN undefined_table OR syntax_error THEN -- a dropped table shows as a number
-            NULL;
-        END;
-    END LOOP;
-    PERFORM quorate.fit_all_reports();
 END $$;

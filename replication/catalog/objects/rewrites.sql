@@ -2,9 +2,6 @@
 -- evaluated these could get other values, whatever the functions are declared as. So the values travel, unless the lists
 -- here prove that every region computes the same. A case that the lists lack costs bytes in the log, and no data.
 
-DROP FUNCTION IF EXISTS quorate.varying(pg_node_tree), quorate.varying_text(text), quorate.varying_conversions(), quorate.varying_using(text),
-    quorate.refills(text, text), quorate.missing_values(oid[]);
-
 -- alike_conversions lists the casts whose result depends only on the value and on settings that travel with the command.
 -- anyenum stands for every enum. A time without a zone would get today's offset, and newer versions read more texts as numbers.
 CREATE OR REPLACE FUNCTION quorate.alike_conversions() RETURNS TABLE (source regtype, target regtype)
@@ -205,7 +202,6 @@ DECLARE
     unset    jsonb[];
     relation oid;
     filled   record;
-    level    integer;
 BEGIN
     IF added = 0 THEN
         RETURN '{}';
@@ -215,14 +211,6 @@ BEGIN
                                         WHERE a.attrelid = relation AND a.attnum > 0 ORDER BY a.attnum DESC LIMIT added) a
                        WHERE (a.atthasmissing OR a.attgenerated = '' AND (bare ~ '\mdefault\M' OR a.atttypid >= 10000)) AND quorate.is_own(a.xmin) LOOP
             CONTINUE WHEN NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = relation AND c.relkind = 'r' AND c.relpersistence <> 't');
-            level := (SELECT l.level FROM quorate.level l);
-            IF level < /* catalog.LevelValues */ THEN
-                CONTINUE WHEN NOT filled.atthasmissing OR level < /* catalog.LevelGlobals */ AND quorate.fills_alike(relation, filled.attname);
-                PERFORM quorate.require_level(/* catalog.LevelGlobals */, 'a new column whose default is not a constant');
-                -- An earlier version would keep an index that it has built of its own value.
-                PERFORM quorate.require_level(/* catalog.LevelValues */, 'an index together with a new column whose default is not a constant')
-                  WHERE bare ~ '\m(?:primary|unique|exclude)\M' AND NOT quorate.fills_alike(relation, filled.attname);
-            END IF;
             IF filled.atthasmissing THEN
                 missing := missing || (quorate.table_name(relation) || jsonb_build_object('column', filled.attname, 'value', filled.value));
             ELSE

@@ -1,4 +1,4 @@
--- A server with many roles sends only those that have changed, from log level 8 on. It finds them by a
+-- A server with many roles sends only those that have changed. It finds them by a
 -- stamp for each role. See decision 0121.
 
 -- roles_few_max is the number of roles up to which all are sent each time.
@@ -20,7 +20,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET enab
               FROM pg_db_role_setting s LEFT JOIN pg_database d ON d.oid = s.setdatabase
             UNION ALL SELECT c.objoid, hashtidextended(c.ctid, -c.xmin::text::bigint) FROM pg_shdescription c WHERE c.classoid = 'pg_authid'::regclass
             UNION ALL SELECT b.objoid, hashtidextended(b.ctid, b.xmin::text::bigint # (7::bigint << 40)) FROM pg_shseclabel b
-             WHERE b.classoid = 'pg_authid'::regclass AND (SELECT l.level FROM quorate.level l) >= /* catalog.LevelLabels */) x (role, stamp)
+             WHERE b.classoid = 'pg_authid'::regclass) x (role, stamp)
          GROUP BY x.role) more ON more.role = a.oid
 $$;
 
@@ -30,8 +30,7 @@ CREATE OR REPLACE FUNCTION quorate.roles_to_send(client boolean, whole boolean) 
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off SET enable_nestloop = off AS $$
 DECLARE
     changed_max CONSTANT integer := 500;
-    many        CONSTANT boolean := (SELECT l.level FROM quorate.level l) >= /* catalog.LevelChangedRoles */
-       AND (SELECT count(*) FROM pg_authid) > quorate.roles_few_max();
+    many        CONSTANT boolean := (SELECT count(*) FROM pg_authid) > quorate.roles_few_max();
     names       name[];
     stamps      bigint[];
 BEGIN

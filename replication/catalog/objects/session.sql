@@ -60,16 +60,10 @@ DECLARE
         'extra_float_digits', current_setting('extra_float_digits'), 'bytea_output', current_setting('bytea_output'),
         'lc_time', current_setting('lc_time'), 'lc_numeric', current_setting('lc_numeric'),
         'default_text_search_config', current_setting('default_text_search_config'));
-    reached  integer;
 BEGIN
     IF settings = current_setting('quorate.told', true) OR quorate.is_replay() THEN
         RETURN;
     END IF;
-    reached := (SELECT l.level FROM quorate.level l);
-    IF reached < /* catalog.LevelGlobals */ THEN
-        RETURN;
-    ELSIF reached >= /* catalog.LevelSettingsWithRows */ THEN
-        PERFORM quorate_pg_logical_emit_message(true, 'quorate.local.session', ''); -- see entry.OnlyWithRowsPrefix
-    END IF;
+    PERFORM quorate_pg_logical_emit_message(true, 'quorate.local.session', ''); -- see entry.OnlyWithRowsPrefix
     PERFORM set_config('quorate.told', settings, true), quorate.send('quorate.ddl.session', settings);
 END $$;

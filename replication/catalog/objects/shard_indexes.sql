@@ -5,15 +5,14 @@
 -- its tables are built on, and what comes with PostgreSQL.
 
 -- may_be_own reports whether a command of this kind can go into the log of another shard
--- than main. 5 is catalog.LevelShardIndexes.
+-- than main.
 CREATE OR REPLACE FUNCTION quorate.may_be_own(tag text) RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF tag NOT IN ('CREATE INDEX', 'DROP INDEX', 'COMMENT', 'REFRESH MATERIALIZED VIEW') THEN
         RETURN false;
     END IF;
-    RETURN EXISTS (SELECT FROM quorate.shard s WHERE s.apart) AND (SELECT l.level FROM quorate.level l) >= /* catalog.LevelShardIndexes */
-       AND NOT quorate.is_replay() AND NOT quorate.is_bookkeeping();
+    RETURN EXISTS (SELECT FROM quorate.shard s WHERE s.apart) AND NOT quorate.is_replay() AND NOT quorate.is_bookkeeping();
 END $$;
 
 -- own_log names the shard into whose log a command goes that has been let in, null for main.
@@ -118,7 +117,7 @@ BEGIN
         RETURN false;
     END IF;
     ours := made.shard;
-    IF quorate.is_unreported(made.objid) OR quorate.sends_unreported_in(ours.schemas[1]) AND EXISTS (
+    IF quorate.is_unreported(made.objid) OR EXISTS (
             SELECT FROM pg_index i WHERE i.indexrelid = made.objid AND (i.indrelid IN (SELECT u.relation FROM quorate.unsent u)
                OR EXISTS (SELECT FROM pg_class c WHERE c.oid = i.indrelid AND c.relkind = 'r' AND NOT c.relhastriggers))) THEN
         RAISE serialization_failure USING MESSAGE = format('cannot execute %s: its relation was created within EXPLAIN ANALYZE, and has not reached the other regions yet', tag),

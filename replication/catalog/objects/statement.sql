@@ -377,7 +377,6 @@ END $$;
 
 -- named_relation and named_type look a name up by such a path. It may lead to functions and operators
 -- of the caller's own, and these functions run as a superuser, so they name the schema of what they call.
-DROP FUNCTION IF EXISTS quorate.named(text, text);
 CREATE OR REPLACE FUNCTION quorate.named_relation(name text, path text) RETURNS regclass
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

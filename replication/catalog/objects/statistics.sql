@@ -23,9 +23,6 @@ DECLARE
     due   record;
     ready record;
 BEGIN
-    IF (SELECT l.level FROM quorate.level l) < /* catalog.LevelSameServer */ THEN
-        RETURN false;
-    END IF;
     FOR due IN
         SELECT quorate.log_of(quorate.shard_of(t.oid)) AS log, array_agg(t.oid) AS relations, array_agg(t.at) AS times, max(t.at) AS last
           FROM (SELECT c.oid, pg_stat_get_last_analyze_time(c.oid) AS at FROM pg_class c

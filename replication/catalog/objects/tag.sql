@@ -13,22 +13,14 @@ SELECT quorate.guard_by('quorate.opening_time', 'quorate.admit_ours()');
 CREATE OR REPLACE FUNCTION quorate.send_tag() RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    reached integer;
-    stale   text;
+    stale text;
 BEGIN
-    SELECT l.level, (SELECT o.shard FROM quorate.opening_time o
-                      WHERE o.opened > least(statement_timestamp(), transaction_timestamp()) AND o.opened <= clock_timestamp()
-                        AND o.shard = coalesce(nullif(current_setting('quorate.wrote', true), ''), quorate.shard()))
-      INTO reached, stale FROM quorate.level l;
-    IF reached < 10 THEN
-        PERFORM quorate.require_level(/* catalog.LevelTags */, 'the writes of a session with quorate.tag');
-    ELSIF stale IS NOT NULL THEN
+    SELECT o.shard INTO stale FROM quorate.opening_time o
+     WHERE o.opened > least(statement_timestamp(), transaction_timestamp()) AND o.opened <= clock_timestamp()
+       AND o.shard = coalesce(nullif(current_setting('quorate.wrote', true), ''), quorate.shard());
+    IF stale IS NOT NULL THEN
         RAISE EXCEPTION USING ERRCODE = '25006', HINT = 'Start a new transaction.',
             MESSAGE = format('cannot write: this transaction began before this region took writes of shard %s', stale);
-    END IF;
-    IF reached < 11 THEN -- this region may return to a version that reads only the signed message
-        PERFORM quorate.send('quorate.tag', '{"session": ' || to_json(current_setting('quorate.tag')) || '}');
-        RETURN '';
     END IF;
     RETURN left(quorate_pg_logical_emit_message(true, 'quorate.local.tag', current_setting('quorate.tag'))::text, 0);
 END $$;

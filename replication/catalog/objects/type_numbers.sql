@@ -134,9 +134,7 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.type_numbers(tag text) RETURNS jsonb
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF (SELECT l.level FROM quorate.level l) < /* catalog.LevelSameServer */ THEN
-        RETURN NULL;
-    ELSIF tag IN ('CREATE TYPE', 'CREATE DOMAIN') THEN
+    IF tag IN ('CREATE TYPE', 'CREATE DOMAIN') THEN
         RETURN (SELECT jsonb_object_agg(c.name, quorate.draw_numbers(c.type)::bigint[]) FROM quorate.command_types() c);
     END IF;
     RETURN (SELECT jsonb_object_agg(concat(n.nspname, '.', t.typname), quorate.type_family(t.oid)::bigint[])

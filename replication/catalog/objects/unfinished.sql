@@ -1,6 +1,6 @@
 -- A concurrent command commits on its way, and no event trigger fires if it is interrupted. It leaves an invalid
--- index, or a partition whose detaching is pending, and these decide what later commands do. From log level 11 on
--- the region that takes a table's writes sends them, as the state of that table. unfinished_replay.sql has the
+-- index, or a partition whose detaching is pending, and these decide what later commands do.
+-- The region that takes a table's writes sends them, as the state of that table. unfinished_replay.sql has the
 -- other side. See decision 0157.
 
 -- unfinished has a row for each of these objects that the log has, with the state in which this region last sent
@@ -105,8 +105,7 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.sends_unfinished() RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN (SELECT l.level FROM quorate.level l) >= /* catalog.LevelUnfinished */
-       AND NOT quorate.is_replay() AND NOT quorate.lost_features() ? 'table_changes';
+    RETURN NOT quorate.is_replay() AND NOT quorate.lost_features() ? 'table_changes';
 END $$;
 
 -- await_first_commit has first_commit run when the first transaction of a concurrent command commits.
@@ -299,9 +298,7 @@ DECLARE
     relation oid;
     unsent   regclass;
 BEGIN
-    IF (SELECT l.level FROM quorate.level l) < /* catalog.LevelUnfinished */ THEN
-        RETURN;
-    ELSIF tag = 'CREATE TABLE' THEN
+    IF tag = 'CREATE TABLE' THEN
         involved := ARRAY(SELECT t.relation::oid FROM quorate.copied_tables(statement, quorate.path_of(caller)) t WHERE t.with_indexes);
     ELSIF tag = 'CREATE INDEX' THEN -- replay corrects the name of this index, but not those that it gets in partitions
         -- pg_partition_tree locks the partitions, which the command has not done if it says ON ONLY.
@@ -359,7 +356,7 @@ BEGIN
             WHEN 'valid' THEN EXISTS (SELECT FROM quorate.unfinished u WHERE u.relation = locked AND (u.object = x.object OR u.name = x.name))
                            OR quorate.is_left_by_reindex(x.name) -- which has no record until it is sent
             ELSE NOT quorate.is_left_by_reindex(x.name) AND NOT EXISTS (SELECT FROM quorate.unfinished u WHERE u.object = x.object AND u.state IN (x.state, 'building'))
-                 AND NOT EXISTS (SELECT FROM quorate.index_build) END); -- which has builds from before level 11
+                 AND NOT EXISTS (SELECT FROM quorate.index_build) END); -- see indexes.sql
         CONTINUE WHEN changed = '{}';
         BEGIN
             CONTINUE WHEN quorate.log_of(quorate.shard_of(locked)) <> quorate.shard()

@@ -168,15 +168,15 @@ END $$;
 -- unsent_changes lists the indexes that commands in this region have changed without the log, in the tables that it
 -- follows: it led, and failed before it had sent them. logged is the state that the log has, or null if it lacks the index.
 --
--- An index without a record is valid in the log, unless REINDEX CONCURRENTLY has left it, or it is older than log level 11.
+-- An index without a record is valid in the log, unless REINDEX CONCURRENTLY has left it, or it is older than the last rise of the log level.
 -- State idle without a record is replay's own doing. An index that a later command has put to use stays.
 CREATE OR REPLACE FUNCTION quorate.unsent_changes() RETURNS TABLE (relation oid, object oid, name name, logged text)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
-    since CONSTANT xid := (SELECT l.xmin FROM quorate.level l WHERE l.level >= /* catalog.LevelUnfinished */);
+    since CONSTANT xid := (SELECT l.xmin FROM quorate.level l);
     item  record;
 BEGIN
-    FOR relation IN SELECT quorate.tables_to_settle(true) WHERE since IS NOT NULL LOOP
+    FOR relation IN SELECT quorate.tables_to_settle(true) LOOP
         CONTINUE WHEN quorate.gate(quorate.shard_of(relation)) IS NOT NULL OR quorate.is_in_concurrent_command(relation);
         FOR item IN
             SELECT x.*, quorate.row_age(i.xmin) < quorate.row_age(since) AS recent, r.state AS recorded FROM quorate.indexes_of(relation) x

@@ -15,15 +15,6 @@ DO $$ BEGIN
 END $$;
 SELECT quorate.guard_by(t, 'quorate.admit_ours()') FROM unnest('{quorate.unsent,quorate.reported}'::regclass[]) t;
 
--- sends_unreported_in reports whether leaders send the unreported relations of a schema. For the
--- schemas of shards beside main they do from log level 6 on.
-CREATE OR REPLACE FUNCTION quorate.sends_unreported_in(schema name) RETURNS boolean
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    RETURN NOT EXISTS (SELECT FROM quorate.shard s WHERE schema = ANY (s.schemas))
-       OR (SELECT l.level FROM quorate.level l) >= /* catalog.LevelSameServer */;
-END $$;
-
 -- is_unreported reports whether a relation is as a query leaves it, and no event trigger has seen it.
 CREATE OR REPLACE FUNCTION quorate.is_unreported(relation oid) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
@@ -32,7 +23,6 @@ BEGIN
         SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
          WHERE c.oid = is_unreported.relation AND c.relpersistence <> 't' AND c.relrewrite = 0
            AND n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'quorate', 'quorate_fence')
-           AND quorate.sends_unreported_in(n.nspname)
            AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')
            AND CASE c.relkind
                WHEN 'm' THEN NOT c.relhasindex AND NOT EXISTS (SELECT FROM quorate.reported r WHERE r.relation = c.oid)
@@ -121,7 +111,6 @@ END $$;
 --
 -- A transaction writes in one log. If it has entered none yet, that is main's or, with any_log, the
 -- first that has something to send.
-DROP FUNCTION IF EXISTS quorate.send_relations(boolean);
 CREATE OR REPLACE FUNCTION quorate.send_relations(thorough boolean, any_log boolean) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off SET enable_bitmapscan = off AS $$ -- which would read all, and sort
 DECLARE
@@ -147,8 +136,7 @@ BEGIN
     END IF;
     FOREACH suspect IN ARRAY suspects LOOP
         CONTINUE WHEN NOT quorate.is_unreported(suspect);
-        IF coalesce(current_setting('quorate.in_query', true), '') NOT IN ('', '0') OR quorate.is_replay()
-           OR (SELECT l.level FROM quorate.level l) < /* catalog.LevelGlobals */ THEN
+        IF coalesce(current_setting('quorate.in_query', true), '') NOT IN ('', '0') OR quorate.is_replay() THEN
             RETURN false;
         END IF;
         shard := quorate.shard_of(suspect);
@@ -244,9 +232,6 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     qualified text := format('%I.%I', schema, name);
 BEGIN
-    IF NOT quorate.sends_unreported_in(schema) THEN
-        RETURN false; -- no definition will follow
-    END IF;
     PERFORM quorate.replay(current_user, true, '{}', format('CREATE TABLE %s (%s)', qualified,
         (SELECT string_agg(format('%I %s', c.name, CASE WHEN c.type < 10000 THEN format_type(c.type, c.modifier) ELSE 'text' END), ', ' ORDER BY c.n)
            FROM unnest(columns, types, modifiers) WITH ORDINALITY c (name, type, modifier, n))));

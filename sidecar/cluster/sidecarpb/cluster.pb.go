@@ -297,7 +297,7 @@ type PrepareRequest struct {
 	ReplicaId       uint32                 `protobuf:"varint,3,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
 	Membership      []byte                 `protobuf:"bytes,4,opt,name=membership,proto3" json:"membership,omitempty"`                                     // the first one
 	Origin          string                 `protobuf:"bytes,5,opt,name=origin,proto3" json:"origin,omitempty"`                                             // region whose database the others start from; empty: all start empty
-	LogLevel        uint32                 `protobuf:"varint,6,opt,name=log_level,json=logLevel,proto3" json:"log_level,omitempty"`                        // what the log may hold from the first entry on; 0: as 1
+	LogLevel        uint32                 `protobuf:"varint,6,opt,name=log_level,json=logLevel,proto3" json:"log_level,omitempty"`                        // what the log may hold from the first entry on
 	ReadOnlyDefault bool                   `protobuf:"varint,7,opt,name=read_only_default,json=readOnlyDefault,proto3" json:"read_only_default,omitempty"` // see JoinReply
 	KeepsSessions   bool                   `protobuf:"varint,8,opt,name=keeps_sessions,json=keepsSessions,proto3" json:"keeps_sessions,omitempty"`         // see JoinReply
 	KeepsSafely     bool                   `protobuf:"varint,9,opt,name=keeps_safely,json=keepsSafely,proto3" json:"keeps_safely,omitempty"`               // see JoinReply
@@ -595,13 +595,12 @@ type JoinReply struct {
 	ClusterId  uint64                 `protobuf:"fixed64,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	ReplicaId  uint32                 `protobuf:"varint,2,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
 	Membership []byte                 `protobuf:"bytes,3,opt,name=membership,proto3" json:"membership,omitempty"` // as of the entry that added the replica
-	// What the cluster was founded with: transactions are read-only by default where a
-	// region does not lead.
+	// Release 0.9 chooses its defaults by this field and the last three, which select today's.
 	ReadOnlyDefault bool           `protobuf:"varint,4,opt,name=read_only_default,json=readOnlyDefault,proto3" json:"read_only_default,omitempty"`
 	Predecessors    []*Predecessor `protobuf:"bytes,5,rep,name=predecessors,proto3" json:"predecessors,omitempty"`
-	KeepsSessions   bool           `protobuf:"varint,6,opt,name=keeps_sessions,json=keepsSessions,proto3" json:"keeps_sessions,omitempty"` // the cluster's default of gateway.keep_sessions is not off,
-	KeepsSafely     bool           `protobuf:"varint,7,opt,name=keeps_safely,json=keepsSafely,proto3" json:"keeps_safely,omitempty"`       // and it is safe
-	FoundedAt       uint32         `protobuf:"varint,8,opt,name=founded_at,json=foundedAt,proto3" json:"founded_at,omitempty"`             // the log level at which the cluster was created; 0: below 15
+	KeepsSessions   bool           `protobuf:"varint,6,opt,name=keeps_sessions,json=keepsSessions,proto3" json:"keeps_sessions,omitempty"`
+	KeepsSafely     bool           `protobuf:"varint,7,opt,name=keeps_safely,json=keepsSafely,proto3" json:"keeps_safely,omitempty"`
+	FoundedAt       uint32         `protobuf:"varint,8,opt,name=founded_at,json=foundedAt,proto3" json:"founded_at,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }

@@ -37,11 +37,8 @@ func (e *DatabaseError) Error() string { return e.Reason }
 
 // obstacleInFurther returns nil if a role's slots can be in a further database.
 func (s *Service) obstacleInFurther(role string, g grant) error {
-	switch first := s.cfg.Database.DatabaseName(); {
-	case g.Shard != admin.MainShard:
-		return &DatabaseError{fmt.Sprintf("the replication slots of role %q carry shard %s, which exists only in database %q", role, g.Shard, first), "Use a role that is allowed without --shard."}
-	case s.main.RegionStatus().LogLevel < catalog.LevelDatabaseSlots:
-		return &DatabaseError{fmt.Sprintf("the cluster's replication slots exist only in its first database, %q, until every region runs this version", first), "Upgrade and start all regions."}
+	if g.Shard != admin.MainShard {
+		return &DatabaseError{fmt.Sprintf("the replication slots of role %q carry shard %s, which exists only in database %q", role, g.Shard, s.cfg.Database.DatabaseName()), "Use a role that is allowed without --shard."}
 	}
 	return nil
 }
@@ -53,10 +50,8 @@ func (s *Service) Admit(ctx context.Context, db entry.Database, parameters map[s
 	r := s.journal.cached() // no application waits for the registry
 	if a.replication {
 		var err error
-		if r, err = s.journal.current(); err != nil && s.main.RegionStatus().LogLevel >= catalog.LevelRecords {
+		if r, err = s.journal.current(); err != nil {
 			return nil, err
-		} else if err != nil {
-			return nil, nil
 		}
 	}
 	g, allowed := r.Roles[a.role]

@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"quorate/replication/catalog"
 	"quorate/replication/walsend"
 	"quorate/sidecar/consumers/replicationslots/slotspb"
 	"quorate/sidecar/status/admin"
@@ -72,17 +71,13 @@ func (o *OperatorService) Change(ctx context.Context, r *slotspb.ChangeRequest) 
 		err = s.operate(ctx, r)
 	default:
 		r.ClusterId = s.cfg.ClusterID
-		if _, err = leader.Change(ctx, r); status.Code(err) == codes.Unimplemented {
-			err = errNotUpgraded
-		}
+		_, err = leader.Change(ctx, r)
 	}
 	if err != nil {
 		return nil, failed(err)
 	}
 	return &slotspb.ChangeReply{}, nil
 }
-
-var errNotUpgraded = errors.New("the cluster has replication slots only when every region runs this version: upgrade and start them all, and run the command again")
 
 func (g grant) encode(role string) *slotspb.Grant {
 	return &slotspb.Grant{Role: role, Shard: g.Shard, ByNumber: g.ByNumber}
@@ -114,9 +109,6 @@ func (s *Service) list() (*slotspb.ListReply, error) {
 func (s *Service) operate(ctx context.Context, r *slotspb.ChangeRequest) error {
 	if err := s.main.AwaitWritable(ctx); err != nil {
 		return err
-	}
-	if s.main.RegionStatus().LogLevel < catalog.LevelRecords {
-		return errNotUpgraded
 	}
 	switch change := r.Change.(type) {
 	case *slotspb.ChangeRequest_Allow:

@@ -8,7 +8,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"quorate/replication/catalog"
 	"quorate/replication/sqlnotice"
 	"quorate/sidecar/gateway/tracker"
 )
@@ -17,9 +16,6 @@ import (
 // ends at its own reader. The replication slots' calls take another way, which their package tests.
 func TestEachNoticeReachesItsReader(t *testing.T) {
 	l := newLeader(t)
-	if err := catalog.RaiseLevel(t.Context(), l.admin, catalog.LevelMax); err != nil {
-		t.Fatal(err)
-	}
 	raised := map[string]bool{sqlnotice.SlotCall: true}
 	for _, c := range []struct {
 		sql     string

@@ -49,7 +49,7 @@ func newLeader(t *testing.T) *leader {
 	l := &leader{t: t, server: shared.Server(t), dataDir: t.TempDir()}
 	l.admin = postgrestest.Connect(t, l.server, "postgres")
 	installed.Do(func() {
-		if err := catalog.Install(t.Context(), l.admin, catalog.Options{ClusterID: "1", Region: "r1"}); err != nil {
+		if err := catalog.Install(t.Context(), l.admin, catalog.Options{ClusterID: "1", Region: "r1", Level: catalog.LevelMax}); err != nil {
 			t.Fatal(err)
 		}
 		if err := catalog.OpenFence(t.Context(), l.admin, catalog.DefaultShard, 1, 1); err != nil {

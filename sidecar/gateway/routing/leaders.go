@@ -43,8 +43,6 @@ type Shards interface {
 	// Fresh returns when this region's database shows every commit that was acknowledged
 	// in any region before the call.
 	Fresh(context.Context) error
-	// Upgraded reports whether the log level shows that every region finds a session by any cancel key.
-	Upgraded() bool
 	// Unconfirmed reports whether one of some transactions is known to have committed in this region's
 	// server, and no majority has it yet.
 	Unconfirmed(xids []uint64) bool
@@ -52,7 +50,7 @@ type Shards interface {
 	// with synchronous_commit = remote_apply if applied is set.
 	Confirmed(ctx context.Context, process uint32, applied bool) error
 	// Verdicts returns what finds out which transactions of a lost leader took effect. It is nil
-	// until the log level shows that every region keeps the tags of sessions.
+	// until the logs are open.
 	Verdicts() *verdict.Judge
 	// NoteFailover reports a commit that has outlasted its leader, for metrics and traces. It never blocks.
 	NoteFailover(wait.Failover)

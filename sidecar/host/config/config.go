@@ -3,7 +3,6 @@ package config
 import (
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"time"
 )
 
@@ -89,9 +88,6 @@ type Config struct {
 	source    *source    // see Edited; nil without a file
 	directory *Directory // see Current
 	record    *Record    // that regions and shared settings were taken from
-	// keepsByDefault is the cluster's default of gateway.keep_sessions. All copies share it.
-	keepsByDefault *atomic.Pointer[Keep]
-	foundedAt      *atomic.Int64 // see FoundedAt; all copies share it
 }
 
 // Postgres is the connection to this region's server.
@@ -116,7 +112,7 @@ type Postgres struct {
 	// and temporary tables there like a hot standby, and drivers that look for a
 	// read-write session skip the region. If false, the fence refuses writes, with a
 	// hint that names the leader, and a session that commits after calling nextval is
-	// terminated. An [upgraded cluster](../upgrading.md) may have false as its default.
+	// terminated.
 	DefaultReadOnly *bool `yaml:"default_read_only,omitempty"`
 	// AdvanceTransactionIDs is whether the sidecar uses up transaction ids to keep the
 	// server's counter at the leaders', and lets the region lead only when it is there.
@@ -183,12 +179,11 @@ type Gateway struct {
 	// fails](sessions.md#when-the-leader-fails), unless its role, its database or the session
 	// sets quorate.keep_session. With safe it goes on with the next leader, unless it has lost a
 	// transaction. With always or true it goes on then too, after the error 40001. With off or false it
-	// ends. [An upgraded cluster](../../CHANGELOG.md#upgrade-from-1e8eb32c) keeps the default that it had.
+	// ends.
 	KeepSessions Keep `yaml:"keep_sessions,omitempty"`
 	// FailoverError is the kind of error that ends a session which has [lost its transaction with the
-	// leader](sessions.md#when-the-leader-fails). With connection it is of class 08, which programs
-	// take for a crash of the server. With serialization it is 40001. That is the default in a cluster
-	// that was created below log level 15.
+	// leader](sessions.md#when-the-leader-fails). The only value is connection: an error of class 08,
+	// which programs take for a crash of the server.
 	FailoverError FailoverError `yaml:"failover_error,omitempty"`
 }
 

@@ -72,7 +72,7 @@ func TestEverySetting(t *testing.T) {
 		},
 		ClusterRecord: true, statesEnforcement: true, PreferredLeader: "a", LeaderHandBack: true, DurabilityRegions: 1, RemoteApplyRegions: []string{"a", "e"}, PeerCompression: CompressionOn,
 		StallTimeout: time.Minute,
-		Gateway:      Gateway{SessionsMax: 300, SessionsPerAddressMax: 20, ProxyProtocolFrom: []string{"10.0.0.9", "fd00::/64"}, ReuseSessions: 30 * time.Second, KeepSessions: KeepOff, FailoverError: FailoverSerialization},
+		Gateway:      Gateway{SessionsMax: 300, SessionsPerAddressMax: 20, ProxyProtocolFrom: []string{"10.0.0.9", "fd00::/64"}, ReuseSessions: 30 * time.Second, KeepSessions: KeepOff, FailoverError: FailoverConnection},
 		Consensus: Consensus{HeartbeatInterval: 50 * time.Millisecond, ElectionTimeoutMin: 700 * time.Millisecond, ElectionRoundTrips: 5, LeaseDuration: 900 * time.Millisecond,
 			ClockDriftPPMMax: 7, WindowSlotsMax: 99, WindowBytesMax: 5 << 20, Phase1Quorum: 3, Phase2Quorum: 2},
 		Log:            Log{Dirs: []string{"/l", "/m/log"}, SegmentBytes: 3 << 20, KeepBytes: 5 << 20, MaxBytes: 99 << 20, SpareTransactions: true},

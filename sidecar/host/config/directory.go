@@ -18,7 +18,6 @@ type Directory struct {
 
 // NewDirectory makes cfg.Current follow the directory that it returns. Call it before cfg is shared.
 func NewDirectory(cfg *Config) *Directory {
-	cfg.keepsByDefault, cfg.foundedAt = new(atomic.Pointer[Keep]), new(atomic.Int64)
 	file := *cfg
 	file.directory = nil
 	d := &Directory{file: &file, changed: make(chan struct{})}

@@ -1,6 +1,9 @@
 package config
 
-import "strings"
+import (
+	"cmp"
+	"strings"
+)
 
 // KeepSetting is the setting of PostgreSQL with which a role, a database or a session chooses its Keep.
 const KeepSetting = "quorate.keep_session"
@@ -38,31 +41,11 @@ func parseKeepSessions(value string) (_ Keep, valid bool) {
 	return ParseKeep(value)
 }
 
-// KeepSessionsByDefault sets the default of gateway.keep_sessions, which is KeepOff until then.
-func (d *Directory) KeepSessionsByDefault(keep Keep) { d.file.keepsByDefault.Store(&keep) }
+// KeepsSessions returns the choice of the sessions that make none.
+func (c *Config) KeepsSessions() Keep { return cmp.Or(c.Gateway.KeepSessions, KeepSafe) }
 
-// KeepsSessions returns the choice of the sessions that make none: what the file says, or else the
-// cluster's default. That is known once the region is a member.
-func (c *Config) KeepsSessions() Keep {
-	if given := c.Gateway.KeepSessions; given != "" {
-		return given
-	}
-	if c.keepsByDefault != nil {
-		if keep := c.keepsByDefault.Load(); keep != nil {
-			return *keep
-		}
-	}
-	return KeepOff
-}
-
-// FailoverError is the kind of error that ends a session which has lost its transaction with the leader. The empty
-// value stands for the cluster's default. See decision 0182.
+// FailoverError is the kind of error that ends a session which has lost its transaction with the leader. See decision 0182.
 type FailoverError string
 
-// The kinds.
-const (
-	// FailoverConnection is an error of class 08.
-	FailoverConnection FailoverError = "connection"
-	// FailoverSerialization is 40001.
-	FailoverSerialization FailoverError = "serialization"
-)
+// FailoverConnection, an error of class 08, is the only kind.
+const FailoverConnection FailoverError = "connection"

@@ -11,11 +11,7 @@ func TestKeepSessions(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		d := NewDirectory(&c)
-		if value == "" && c.KeepsSessions() != KeepOff {
-			t.Error("sessions are kept before the cluster's default is known")
-		}
-		if d.KeepSessionsByDefault(KeepSafe); c.KeepsSessions() != want {
+		if c.KeepsSessions() != want {
 			t.Errorf("%q means %s, want %s", value, c.KeepsSessions(), want)
 		}
 	}
@@ -29,7 +25,7 @@ func TestFailoverError(t *testing.T) {
 	if err != nil || c.Gateway.FailoverError != FailoverConnection {
 		t.Errorf("connection gives %q, %v", c.Gateway.FailoverError, err)
 	}
-	if _, err := Parse("region.yaml", []byte(minimal+"gateway:\n  failover_error: 40001\n")); err == nil || !strings.Contains(err.Error(), "connection, serialization") {
+	if _, err := Parse("region.yaml", []byte(minimal+"gateway:\n  failover_error: serialization\n")); err == nil || !strings.Contains(err.Error(), "remove this line") {
 		t.Errorf("a value that is not valid gives %v", err)
 	}
 }

@@ -204,8 +204,9 @@ func (d *decoder) scalar(n *yaml.Node, key string, v reflect.Value) {
 		*p = keep
 	case *FailoverError:
 		*p = FailoverError(n.Value)
-		if *p != FailoverConnection && *p != FailoverSerialization {
-			d.refuse(n, key, "%q is not one of connection, serialization", n.Value)
+		if *p != FailoverConnection {
+			d.refuse(n, key, "%q is not possible, because a lost transaction ends its session with an error of class 08: remove this line. "+
+				"For a program that repeats only on 40001, run ALTER ROLE … SET quorate.keep_session = always", n.Value)
 		}
 	case *string:
 		*p = n.Value

@@ -100,7 +100,7 @@ type FurtherSetUp struct {
 // slot does not, and belongs to the database in which it is made.
 func (db *Server) SetUpFurther(ctx context.Context, conn *pgx.Conn, s FurtherSetUp) (catalog.Database, error) {
 	d, instance := catalog.Database{ID: s.ID, Name: conn.Config().Database}, InstanceName(s.Incarnation)
-	err := catalog.Install(ctx, conn, catalog.Options{ClusterID: fmt.Sprintf("%016x", s.ClusterID), Region: s.Region, Shard: db.cfg.Shard, Level: max(s.LogLevel, catalog.LevelDatabases)})
+	err := catalog.Install(ctx, conn, catalog.Options{ClusterID: fmt.Sprintf("%016x", s.ClusterID), Region: s.Region, Shard: db.cfg.Shard, Level: s.LogLevel})
 	if err != nil {
 		return d, err
 	}

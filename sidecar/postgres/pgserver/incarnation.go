@@ -173,7 +173,7 @@ func (db *Server) SetUp(ctx context.Context, conn *pgx.Conn, clusterID uint64, r
 	if err := catalog.Unreserve(ctx, conn); err != nil {
 		return err
 	}
-	err := catalog.Install(ctx, conn, catalog.Options{ClusterID: fmt.Sprintf("%016x", clusterID), Region: region, Shard: db.cfg.Shard, Level: max(logLevel, 1)})
+	err := catalog.Install(ctx, conn, catalog.Options{ClusterID: fmt.Sprintf("%016x", clusterID), Region: region, Shard: db.cfg.Shard, Level: logLevel})
 	if err != nil {
 		return err
 	}

@@ -68,7 +68,7 @@ type Keeper struct {
 	begun   uint64        // steps
 	last    step          // the last one that has ended
 	stepped chan struct{} // closed when the next one has, or when the report is repeated
-	gap     chan struct{} // closed when last.unfit changes
+	gap     chan struct{} // closed when last.far changes
 }
 
 // step is the result of one look at the server.
@@ -80,7 +80,6 @@ type step struct {
 	leading bool
 	fast    bool    // the counter has moved by more than unreportedMax since the step before
 	far     bool    // behind
-	unfit   bool    // to lead, because of that
 	rate    float64 // ids used up in a second; 0: not known
 	err     error
 }
@@ -95,9 +94,6 @@ func New(cfg Config) *Keeper {
 type Member interface {
 	// Leads reports whether it leads any shard.
 	Leads() bool
-	// Upgrading reports whether regions of older versions may run. Then one that is far behind may lead,
-	// as those may: an upgrade must be able to move leadership.
-	Upgrading() bool
 	// Interrupted reports whether this region may have been the last to take a shard's writes, and takes them no more. A crash
 	// may then have lost any id below the floor, and quorate.outcome would take a commit under such an id for the client's.
 	Interrupted() bool
@@ -107,7 +103,6 @@ type Member interface {
 type joining struct{}
 
 func (joining) Leads() bool       { return false }
-func (joining) Upgrading() bool   { return false }
 func (joining) Interrupted() bool { return true }
 
 // Join tells the Keeper of this region's part.
@@ -249,8 +244,6 @@ func (k *Keeper) step(ctx context.Context, s *server, leading bool) (_ step, mor
 		now.rate += (rate - now.rate) / 16
 	}
 
-	upgrading := goal > now.next+farBehind && member.Upgrading()
-
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	was := k.last
@@ -265,8 +258,6 @@ func (k *Keeper) step(ctx context.Context, s *server, leading bool) (_ step, mor
 	k.last = now
 	if k.last.far = now.left > farBehind; k.last.far != was.far {
 		k.logGap()
-	}
-	if k.last.unfit = k.last.far && !upgrading; k.last.unfit != was.unfit {
 		close(k.gap)
 		k.gap = make(chan struct{})
 	}
@@ -317,15 +308,11 @@ func (k *Keeper) BeforeWrites(ctx context.Context, previous string) error {
 		fanout.Tell(ctx, k.cfg.Others(), fanout.OwnLimit, func(ctx context.Context, region string) { k.ask(ctx, region) })
 	}
 	k.mu.Lock()
-	goal, next, member := k.floor, k.last.next, k.member
+	goal := k.floor
 	if !exact {
 		goal += margin + min(3*k.reports[previous].growth, surgeMax)
 	}
 	k.mu.Unlock()
-	if goal > next+farBehind && member.Upgrading() {
-		k.cfg.Logger.Warn("transaction ids go back: this region takes over during an upgrade, before it has caught up", "behind", goal-next)
-		return nil
-	}
 	for {
 		_, err := k.await(ctx, goal)
 		if err == nil {
@@ -341,7 +328,7 @@ func (k *Keeper) BeforeWrites(ctx context.Context, previous string) error {
 func (k *Keeper) Unfit() (unfit bool, changed <-chan struct{}) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.last.unfit, k.gap
+	return k.last.far, k.gap
 }
 
 // Problem says what HEALTH should show, and what to do about it. text is empty if all is well.

@@ -25,17 +25,16 @@ import (
 // region is a real server with a Keeper, which answers the others on loopback.
 type region struct {
 	*Keeper
-	name             string
-	server           *postgres.Server
-	conn             *pgx.Conn
-	leads, upgrading atomic.Bool
-	interrupted      atomic.Bool
-	unheard          atomic.Bool // nothing else shows that the server answers
-	stop             func()      // as if the sidecar were killed
+	name        string
+	server      *postgres.Server
+	conn        *pgx.Conn
+	leads       atomic.Bool
+	interrupted atomic.Bool
+	unheard     atomic.Bool // nothing else shows that the server answers
+	stop        func()      // as if the sidecar were killed
 }
 
 func (r *region) Leads() bool       { return r.leads.Load() }
-func (r *region) Upgrading() bool   { return r.upgrading.Load() }
 func (r *region) Interrupted() bool { return r.interrupted.Load() }
 
 type regions struct {
@@ -296,9 +295,6 @@ func TestKeeper(t *testing.T) {
 		if a.BeforeWrites(ctx, b.name) == nil {
 			t.Error("it may take writes")
 		}
-		a.upgrading.Store(true)
-		eventually.True(t, time.Minute, "it may lead during an upgrade", func() bool { unfit, _ := a.Unfit(); return !unfit })
-		takeOver(t, a, b)
 	})
 }
 

@@ -40,7 +40,7 @@ func (s *Set) PrepareChange(ctx context.Context, name string, a sqltext.AccessOp
 			pgsession.Close(conn)
 		}
 	}()
-	a.Closed = a.Closed && !s.closes()
+	a.Closed = false // only a new database must admit connections
 	if err := checkAccess(ctx, conn, name, a); err != nil {
 		return nil, err
 	}
@@ -74,9 +74,6 @@ func (s *Set) awaitSessions(ctx context.Context, id entry.Database) {
 	}
 }
 
-// closes reports whether all regions can keep a database closed.
-func (s *Set) closes() bool { return s.standing().Level >= catalog.LevelClosedDatabases }
-
 func checkAccess(ctx context.Context, conn *pgx.Conn, name string, a sqltext.AccessOptions) (err error) {
 	p := catalog.PresentDatabase{Name: name, Closed: a.Closed}
 	if a.Limited {
@@ -91,7 +88,7 @@ func checkAccess(ctx context.Context, conn *pgx.Conn, name string, a sqltext.Acc
 func lockOutRefusal(p catalog.PresentDatabase) error {
 	switch {
 	case p.Closed:
-		return refusal("0A000", "Create it first, and close it with ALTER DATABASE. That needs this version of Quorate in all regions.",
+		return refusal("0A000", "Create it first, and close it with ALTER DATABASE.",
 			"cannot replicate database %q if it allows no connections", p.Name)
 	case p.Cramped:
 		return refusal("0A000", "The limit holds for the sidecar too, whose role is no superuser. Limit the roles of clients instead.",
@@ -118,7 +115,7 @@ func (s *Set) vetAccess(ctx context.Context, first *catalog.Committed, v *survey
 		if p.Ajar || p.Closed == p.Marked && !p.Cramped {
 			continue
 		}
-		if leads && s.closes() && !p.Cramped {
+		if leads && !p.Cramped {
 			if err := markClosed(ctx, first, v, p); err == nil {
 				s.suspect(p.OID)
 				continue

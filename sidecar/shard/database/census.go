@@ -16,13 +16,11 @@ import (
 )
 
 // creates reports whether a new database becomes a further one.
-func (s *Set) creates(now Standing) bool {
-	return s.cfg.Unfit == "" && now.Level >= catalog.LevelDatabases
-}
+func (s *Set) creates() bool { return s.cfg.Unfit == "" }
 
 // IsLocal reports whether a database of this name, if it is no further one, stays in this region.
 func (s *Set) IsLocal(name string) bool {
-	return catalog.AlwaysLocal(name, s.cfg.Server.Scratch()) || !s.creates(s.standing()) || !s.local.known() || s.local.has(name)
+	return catalog.AlwaysLocal(name, s.cfg.Server.Scratch()) || !s.creates() || !s.local.known() || s.local.has(name)
 }
 
 // Guard is pgserver.Server.Guard for the local databases.
@@ -66,7 +64,7 @@ func takeSurvey(ctx context.Context, first *catalog.Committed) (v survey, err er
 
 // survey also finds the unknown ones, keeps the local list current, and drops what unfinished creations have left.
 func (s *Set) survey(ctx context.Context, first *catalog.Committed) (v survey, err error) {
-	if !s.creates(s.standing()) {
+	if !s.creates() {
 		return v, nil
 	}
 	if v, err = takeSurvey(ctx, first); err != nil {

@@ -161,7 +161,7 @@ func (s *Set) pack(ctx context.Context, name string) (record catalog.Database, i
 	if err := makePlain(ctx, conn); err != nil {
 		return record, nil, err
 	}
-	if record, err = s.setUp(ctx, conn, pgserver.NewDatabaseID()); err != nil {
+	if record, err = s.setUp(ctx, conn, pgserver.NewDatabaseID(), s.standing().Level); err != nil {
 		return record, nil, err
 	}
 	// What a client has committed before the fence was there becomes visible when its session ends.
@@ -219,11 +219,8 @@ func writeImage(ctx context.Context, in *pgserver.Server, to *os.File) error {
 // Replicate makes a local database of the leader a further one. No commit waits meanwhile.
 func (s *Set) Replicate(ctx context.Context, name string) error {
 	now := s.standing()
-	switch {
-	case s.cfg.Unfit != "":
+	if !s.creates() {
 		return fmt.Errorf("no further database can be replicated, because %s", s.cfg.Unfit)
-	case !s.creates(now):
-		return errors.New("some regions run a version that replicates one database, or have not answered since their upgrade: upgrade and start them first")
 	}
 	unlock, err := s.lockLocal(ctx)
 	if err != nil {

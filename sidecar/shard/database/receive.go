@@ -137,13 +137,13 @@ func (s *Set) load(ctx context.Context, change catalog.DatabaseChange) (record c
 		Create: func(ctx context.Context, m snapshot.Manifest) error {
 			return server.CreateFurther(ctx, outside, m.Database, name)
 		},
-		Found: func(ctx context.Context, _ snapshot.Manifest) error {
+		Found: func(ctx context.Context, m snapshot.Manifest) error {
 			conn, err := server.In(name).Connect(ctx, purpose.Databases)
 			if err != nil {
 				return err
 			}
 			defer pgsession.Close(conn)
-			if record, err = s.setUp(ctx, conn, change.ID); err != nil {
+			if record, err = s.setUp(ctx, conn, change.ID, m.LogLevel); err != nil {
 				return err
 			}
 			return sequence.Remember(ctx, conn)
@@ -152,9 +152,9 @@ func (s *Set) load(ctx context.Context, change catalog.DatabaseChange) (record c
 	return record, err
 }
 
-func (s *Set) setUp(ctx context.Context, conn *pgx.Conn, id entry.Database) (catalog.Database, error) {
+func (s *Set) setUp(ctx context.Context, conn *pgx.Conn, id entry.Database, logLevel int) (catalog.Database, error) {
 	return s.cfg.Server.SetUpFurther(ctx, conn, pgserver.FurtherSetUp{
-		ClusterID: s.cfg.ClusterID, Region: s.cfg.Name, Incarnation: s.cfg.Incarnation, ID: id, LogLevel: s.standing().Level,
+		ClusterID: s.cfg.ClusterID, Region: s.cfg.Name, Incarnation: s.cfg.Incarnation, ID: id, LogLevel: logLevel,
 	})
 }
 

@@ -66,7 +66,7 @@ func (s *Set) Note(found globals.Sightings, arrived bool) {
 		}
 	}
 	now := s.cfg.Region.Standing()
-	census := found.Databases || !s.local.known() && s.creates(now) ||
+	census := found.Databases || !s.local.known() && s.creates() ||
 		found.Shared && len(s.records) > 0 && now.Proposing.IsZero() // replay may have changed whether a database is to be closed
 	for _, record := range s.records {
 		if s.isUnvetted(record) {

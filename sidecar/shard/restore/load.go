@@ -49,7 +49,6 @@ type Config struct {
 
 	// For the identity of the installed catalog, if the database becomes a region's.
 	Region string
-	Level  int
 
 	// All of these may be nil.
 	Create   func(context.Context, snapshot.Database) error // creates Database
@@ -358,10 +357,7 @@ func (l *Loaded) install(ctx context.Context, m snapshot.Manifest) error {
 		return err
 	}
 	defer pgsession.Close(conn)
-	err = catalog.Install(ctx, conn, catalog.Options{ClusterID: m.ClusterID, Region: cmp.Or(l.cfg.Region, "restore"), Level: cmp.Or(l.cfg.Level, catalog.LevelMax)})
-	if err == nil {
-		err = catalog.KeepPositions(ctx, conn)
-	}
+	err = catalog.Install(ctx, conn, catalog.Options{ClusterID: m.ClusterID, Region: cmp.Or(l.cfg.Region, "restore"), Level: m.LogLevel})
 	if l.Database.ID != entry.FirstDatabase {
 		m.Globals = l.roles
 	}

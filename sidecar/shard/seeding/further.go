@@ -16,17 +16,17 @@ func (s *Seeder) loadFurther(image *Image, d snapshot.FurtherDatabase, cfg *snap
 	cfg.Create = func(ctx context.Context, m snapshot.Manifest) error {
 		return s.Server.CreateFurtherSeed(ctx, d.ID, m.Database)
 	}
-	cfg.Found = func(ctx context.Context, _ snapshot.Manifest) error { return s.foundFurther(ctx, image, d) }
+	cfg.Found = func(ctx context.Context, m snapshot.Manifest) error { return s.foundFurther(ctx, image, d, m.LogLevel) }
 }
 
 // foundFurther sets up the seed of a further database, after found has set up that of the first.
-func (s *Seeder) foundFurther(ctx context.Context, image *Image, d snapshot.FurtherDatabase) error {
+func (s *Seeder) foundFurther(ctx context.Context, image *Image, d snapshot.FurtherDatabase, logLevel int) error {
 	to, err := s.Server.FurtherSeed(d.ID).Connect(ctx, purpose.Seeding)
 	if err != nil {
 		return err
 	}
 	defer to.Close(context.WithoutCancel(ctx))
-	record, err := s.Server.SetUpFurther(ctx, to, pgserver.FurtherSetUp{ClusterID: s.ClusterID, Region: s.Region.Region, Incarnation: image.incarnation, ID: d.ID, LogLevel: image.logLevel})
+	record, err := s.Server.SetUpFurther(ctx, to, pgserver.FurtherSetUp{ClusterID: s.ClusterID, Region: s.Region.Region, Incarnation: image.incarnation, ID: d.ID, LogLevel: logLevel})
 	if err != nil {
 		return err
 	}

@@ -18,7 +18,6 @@ type Image struct {
 	shards      []ShardImage    // the same in the logs of other shards
 	earlier     Earlier
 	incarnation paxosgroup.Incarnation
-	logLevel    int
 	From        string // the region that it came from
 }
 

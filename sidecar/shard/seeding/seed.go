@@ -182,7 +182,7 @@ func (s *Seeder) loadOnce(ctx context.Context, region string, above paxosgroup.S
 		},
 		WithoutRoles: !s.Region.ReplicateRoles, Brings: s.noteRoles, Prepare: catalog.Prepare, Progress: s.Progress.note,
 		Found: func(ctx context.Context, m snapshot.Manifest) error {
-			return s.found(ctx, &image, logLevelOf(ctx, s.Peers, s.ClusterID, region), m)
+			return s.found(ctx, &image, m)
 		},
 	})
 	if err != nil {
@@ -196,17 +196,14 @@ func (s *Seeder) loadOnce(ctx context.Context, region string, above paxosgroup.S
 }
 
 // found sets up the seed database as a new incarnation.
-func (s *Seeder) found(ctx context.Context, image *Image, logLevel int, m snapshot.Manifest) error {
-	if len(m.Further) > 0 { // the source may not have answered
-		logLevel = max(logLevel, catalog.LevelDatabases)
-	}
-	image.incarnation, image.logLevel = pgserver.NewIncarnation(), logLevel
+func (s *Seeder) found(ctx context.Context, image *Image, m snapshot.Manifest) error {
+	image.incarnation = pgserver.NewIncarnation()
 	to, err := s.Server.ConnectToSeed(ctx)
 	if err != nil {
 		return err
 	}
 	defer to.Close(context.WithoutCancel(ctx))
-	if err := s.Server.SetUp(ctx, to, s.ClusterID, s.Region.Region, image.incarnation, image.Base.Slot, logLevel, pgserver.SetUpPatience); err != nil {
+	if err := s.Server.SetUp(ctx, to, s.ClusterID, s.Region.Region, image.incarnation, image.Base.Slot, m.LogLevel, pgserver.SetUpPatience); err != nil {
 		return err
 	}
 	if err := sequence.Remember(ctx, to); err != nil {
@@ -281,15 +278,4 @@ func (s *Seeder) Place(ctx context.Context, image Image) error {
 	s.forgetRoles()
 	s.Logger.Info("database seeded", "peer_region", image.From, "slot", image.Base.Slot, "incarnation", image.incarnation.String())
 	return nil
-}
-
-// logLevelOf returns the log level as known to the region that an image came from. The
-// image itself may be older, and the entry that raised the level since is not replayed
-// here.
-func logLevelOf(ctx context.Context, peers *cluster.Regions, clusterID uint64, region string) int {
-	r := peers.Ask(ctx, region, clusterID)
-	if !r.Reachable {
-		return 1 // if this region leads, it determines the level again
-	}
-	return min(r.LogLevel, catalog.LevelMax)
 }

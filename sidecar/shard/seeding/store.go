@@ -128,7 +128,7 @@ func (l storedLoad) load(ctx context.Context) (Image, error) {
 	var loaded *restore.Loaded
 	for round, short := 1, false; !short && round <= roundsMax; round++ {
 		roundBegun := time.Now()
-		if cfg.Level, cfg.Accept, err = l.archiveNow(ctx); err != nil {
+		if cfg.Accept, err = l.archiveNow(ctx); err != nil {
 			return Image{}, err
 		}
 		if loaded, err = restore.Load(ctx, cfg); err != nil {
@@ -141,7 +141,7 @@ func (l storedLoad) load(ctx context.Context) (Image, error) {
 		err = loaded.Settle(ctx)
 	}
 	if err == nil {
-		err = l.found(ctx, &image, cfg.Level, loaded.Manifest)
+		err = l.found(ctx, &image, loaded.Manifest)
 	}
 	if err != nil {
 		return Image{}, err
@@ -153,21 +153,21 @@ func (l storedLoad) load(ctx context.Context) (Image, error) {
 	return image, nil
 }
 
-// archiveNow has the leader store its logs and all that it knows of holes. It returns the log level,
-// and the test of a plan. Without this the archive might end before a hole that has no note yet,
+// archiveNow has the leader store its logs and all that it knows of holes. It returns
+// the test of a plan. Without this the archive might end before a hole that has no note yet,
 // and the regions' logs would lead past it.
-func (l storedLoad) archiveNow(ctx context.Context) (level int, accept func(*restore.Plan) error, _ error) {
+func (l storedLoad) archiveNow(ctx context.Context) (accept func(*restore.Plan) error, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, storeWithin)
 	defer cancel()
 	for {
 		view, err := l.askArchiver(ctx)
 		if err == nil {
 			notes, _, err := l.archive.Notes(ctx) // no plan passes an unusable note that may be of a hole
-			return logLevelOf(ctx, l.Peers, l.ClusterID, view.Archiver), func(p *restore.Plan) error { return leadsToPresent(p, view, notes.Breaks) }, err
+			return func(p *restore.Plan) error { return leadsToPresent(p, view, notes.Breaks) }, err
 		}
 		select { // leadership may be changing
 		case <-ctx.Done():
-			return 0, nil, fmt.Errorf("have the leader archive its log: %w", err)
+			return nil, fmt.Errorf("have the leader archive its log: %w", err)
 		case <-time.After(time.Second):
 		}
 	}

@@ -33,10 +33,9 @@ type Config struct {
 	Connect func(ctx context.Context) (*pgx.Conn, error) // as a superuser
 	// ConnectToServer reaches another database, and so works while the replicated one is closed.
 	ConnectToServer func(ctx context.Context) (*pgx.Conn, error)
-	Slot            string      // the replication slot
-	Streams         bool        // the settings allow running transactions, and this server's WAL has the expected layout
-	Allowed         func() bool // every region reads pieces
-	Brake           bool        // writers may be slowed
+	Slot            string // the replication slot
+	Streams         bool   // the settings allow running transactions, and this server's WAL has the expected layout
+	Brake           bool   // writers may be slowed
 	Backlog         func(now time.Time) Backlog
 	Upkeep          func(ctx context.Context) // is called every few seconds
 	DecodesAgain    func(capture.Reason)      // is called when a stream with running transactions is given up
@@ -102,7 +101,7 @@ func (k *Keeper) Watch(ctx context.Context, stream *capture.Stream) {
 func (k *Keeper) whileIdle(ctx context.Context) {
 	k.closeIfUnused(2 * idleEvery)
 	k.cfg.Upkeep(ctx)
-	if k.hindered && k.cfg.Allowed() && k.mayStream(ctx) {
+	if k.hindered && k.mayStream(ctx) {
 		k.hindered, k.since, k.reopens = false, 0, true
 		k.cfg.Log.Info("large transactions are sent while they run again")
 	}

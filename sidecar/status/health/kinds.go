@@ -14,7 +14,6 @@ var (
 	NotJoined         = define("not_joined", Fault, inTable)
 	LogDamaged        = define("log_damaged", Fault, "#the-log-is-damaged")
 	Recovery          = define("recovery", Fault, "#the-state-of-the-cluster")
-	LeaseDiffers      = define("lease_differs", Fault, inTable)
 	OutOfService      = define("out_of_service", Fault, "#postgresql-is-down")
 	ServerDiskFull    = define("server_disk_full", Fault, "#postgresql-is-down")
 	SetUpBlocked      = define("setup_blocked", Fault, inTable)

@@ -112,7 +112,6 @@ BEGIN
     ELSE
         SELECT p.state OPERATOR(pg_catalog.->>) 'applied' INTO slot FROM quorate.published p
          WHERE p.shard OPERATOR(pg_catalog.=) log AND number OPERATOR(pg_catalog.<) 100000
-           AND (SELECT l.level FROM quorate.level l) OPERATOR(pg_catalog.>=) 11
            AND NOT EXISTS (SELECT FROM quorate.opening_time o WHERE o.shard OPERATOR(pg_catalog.=) log
                               AND o.opened OPERATOR(pg_catalog.>) least(pg_catalog.statement_timestamp(), pg_catalog.transaction_timestamp()));
         IF slot IS NOT NULL THEN

@@ -207,7 +207,6 @@ func TestScriptRestoresGeneratedValues(t *testing.T) {
 	d := newDatabase(t)
 	const tax = "CREATE OR REPLACE FUNCTION tax(int) RETURNS int LANGUAGE sql IMMUTABLE RETURN $1 + "
 	postgrestest.Exec(t, d.conn, tax+"16", "ALTER TABLE parent ADD total int GENERATED ALWAYS AS (tax(place)) STORED", "INSERT INTO parent (id, place) VALUES (1, 100), (2, 200)", tax+"19")
-	postgrestest.Exec(t, d.own, "UPDATE quorate.level SET level = "+fmt.Sprint(catalog.LevelValues))
 	want := d.rows()
 	script := d.script(func() {
 		postgrestest.Exec(t, d.conn, "UPDATE parent SET place = 7 WHERE id = 1", "DELETE FROM parent WHERE id = 2")

@@ -1,0 +1,1 @@
+-- Version 20 stores nothing. A database gets it with log level 16, so that release 0.9 refuses it: see quorate.require_binary.
