@@ -2,11 +2,13 @@ package sidecar
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
 
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/postgres/admission"
 	"quorate/sidecar/status/health"
 	"quorate/tick"
 )
@@ -64,6 +66,25 @@ func turnOn(cfg *config.Config) string {
 		return "paxosctl cluster set enforce_pg_hba=true # " + after
 	}
 	return "sudoedit /etc/quorate/region.yaml # write enforce_pg_hba: true and restart the sidecar, " + after
+}
+
+// checkEnforcing refuses enforce_pg_hba if this region, which leads, is known to refuse every client with it.
+func (p *process) checkEnforcing(ctx context.Context) (warnings []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, admissionEvery)
+	defer cancel()
+	rules, err := p.gateway.Local().Rules(ctx)
+	refusal := "with enforce_pg_hba the leader " + p.cfg.Region + " would refuse every client of the gateways, because "
+	switch _, unknown := errors.AsType[*admission.UnknownError](err); {
+	case unknown:
+		return nil, fmt.Errorf("%s%w. Correct the file if it has an error, reload that server, and repeat the command", refusal, err)
+	case err != nil:
+		return []string{fmt.Sprintf("warning: the pg_hba.conf of the leader %s could not be checked: %v", p.cfg.Region, err)}, nil
+	case !rules.AdmitsAny():
+		return nil, errors.New(refusal + "no line of its pg_hba.conf admits one. Add lines for your applications in every region, reload the servers, and repeat the command")
+	case !rules.AdmitsOthers():
+		return []string{fmt.Sprintf("warning: the pg_hba.conf of the leader %s admits no other machine", p.cfg.Region)}, nil
+	}
+	return nil, nil
 }
 
 func (p *process) renewRules(ctx context.Context) {

@@ -76,6 +76,7 @@ func (p *process) takePart(ctx context.Context, id cluster.Identity) error {
 		parts.keepIDs(p.ids)
 	}
 	parts.showProfiles(p.profiles)
+	parts.records.CheckEnforcing = p.checkEnforcing
 	if err := p.keepReplicationSlots(parts); err != nil {
 		return err
 	}

@@ -25,6 +25,8 @@ import (
 type Records struct {
 	// CheckLeaving, unless nil, may refuse to remove regions. Set it before any command arrives.
 	CheckLeaving func(ctx context.Context, stays func(region string) bool) error
+	// CheckEnforcing, unless nil, may refuse to turn enforce_pg_hba on in this region, or warn of it. Set it at the same time.
+	CheckEnforcing func(context.Context) (warnings []string, err error)
 
 	members   *Reconfigurer
 	directory *Directory
@@ -219,6 +221,13 @@ func (r *Records) take(m paxosgroup.Membership) {
 // checkRegions refuses a plan that the regions, as they answer now, cannot follow. It adds its warnings to the changes.
 func (r *Records) checkRegions(ctx context.Context, now paxosgroup.Membership, p *plan, record *config.Record) error {
 	c := r.members
+	if record.Settings.Enforces() && !c.cfg.Current().EnforcePgHBA && r.CheckEnforcing != nil {
+		warnings, err := r.CheckEnforcing(ctx)
+		if err != nil {
+			return err
+		}
+		p.changes = append(p.changes, warnings...)
+	}
 	groups, pending := c.shards.Groups()
 	if len(record.Settings.RemoteApplyRegions) > 0 && len(c.cfg.Current().RemoteApplyRegions) == 0 && (len(groups) > 1 || pending != "") {
 		return errors.New("remote_apply_regions has no effect beside shards: leave it empty")

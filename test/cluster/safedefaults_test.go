@@ -19,6 +19,7 @@ import (
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	member "quorate/sidecar/cluster"
+	"quorate/sidecar/postgres/admission"
 	"quorate/sidecar/postgres/pgserver"
 )
 
@@ -57,6 +58,48 @@ func TestDefaultInstallation(t *testing.T) {
 	r2.start()
 	c.awaitAdmission(r2.Address("gateway_read"), true)
 	c.awaitOutput("(?m)^r2 .*enforce_pg_hba is off", r1.local("status")...)
+}
+
+// TestTurningOnLocksNobodyOut asks for enforce_pg_hba while the leader does not know the loaded rules, and while they admit no client.
+func TestTurningOnLocksNobodyOut(t *testing.T) {
+	c := &Cluster{t: t, Dir: t.TempDir()}
+	server := newServer(t, nil)
+	s := newSite(t, "demo", "r1", server)
+	gateway := freeAddress(t)
+	s.config["listen"].(map[string]any)["postgres"] = gateway
+	s.config["enforce_pg_hba"] = false
+	write := func(rules string) {
+		if err := os.WriteFile(filepath.Join(server.DataDir(), "pg_hba.conf"), []byte(rules), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const others = "local all all trust\nhost replication all 127.0.0.1/32 trust\nhost postgres all 127.0.0.1/32 trust\n"
+	const usual = others + "host all all 127.0.0.1/32 trust\n"
+	reload := func() { runOn(t, server.DSN("postgres"), "SELECT pg_reload_conf()") }
+	s.start()
+	leaderOf(t, s).run("CREATE ROLE shop LOGIN PASSWORD 'shop'")
+	s.kill()
+	if err := os.RemoveAll(filepath.Join(s.dataDir(), admission.File)); err != nil {
+		t.Fatal(err)
+	}
+	write(usual + "no valid line\n") // The sidecar's own reloads leave this file unloaded.
+	s.start()
+	leaderOf(t, s)
+	c.AwaitAccepted("cluster", "adopt", "--addr", s.admin)
+	c.ctl("cluster", "adopt", "--addr", s.admin)
+	turnOn := []string{"cluster", "set", "enforce_pg_hba=true", "--addr", s.admin}
+	c.refuses("does not know which pg_hba.conf", turnOn...)
+	c.awaitAdmission(gateway, true)
+
+	write(others + "host all all all reject\n")
+	reload()
+	c.awaitOutput("no line of its pg_hba.conf admits one", append(turnOn, "--dry-run")...)
+
+	write(usual)
+	reload()
+	c.AwaitAccepted(turnOn...)
+	mustHold(t, "cluster set", c.ctl(turnOn...), "admits no other machine")
+	c.awaitAdmission(gateway, false)
 }
 
 // awaitAdmission waits until a gateway admits the role shop from 127.0.0.1, and then tries 127.0.0.2, for which the server has no line.

@@ -32,12 +32,17 @@ func (l *Line) Hides(later *Line) bool {
 }
 
 // AdmitsOthers reports whether some line lets another machine into an ordinary database, in a way that the gateway has.
-func (r *Rules) AdmitsOthers() bool {
+func (r *Rules) AdmitsOthers() bool { return r.admitsBy((*Line).IsForOthers) }
+
+// AdmitsAny is AdmitsOthers for any client of a gateway, also one on the gateway's own machine.
+func (r *Rules) AdmitsAny() bool { return r.admitsBy((*Line).IsForGateway) }
+
+func (r *Rules) admitsBy(counts func(*Line) bool) bool {
 	var closing []*Line
 	for i := range r.Lines {
 		l := &r.Lines[i]
 		switch {
-		case !l.IsForOthers():
+		case !counts(l):
 		case l.Method == Reject:
 			if slices.Contains(l.Databases, "all") && slices.Contains(l.Roles, "all") {
 				closing = append(closing, l)
