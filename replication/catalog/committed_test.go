@@ -35,7 +35,7 @@ func TestWaitingCommits(t *testing.T) {
 	one, two := postgrestest.Start(t, nil), postgrestest.Start(t, nil)
 	own, client := leader(t, one, "app")
 	follower := region(t, two, "app")
-	postgrestest.Exec(t, follower, "SELECT pg_replication_origin_create('here'), set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('here')")
+	postgrestest.Exec(t, follower, "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_create('here'), pg_replication_origin_session_setup('here')")
 	c := catalog.Committed{Exporter: sidecarTo(t, one, "app"), Importer: own}
 	postgrestest.Exec(t, client, "SET synchronous_commit = local", "CREATE ROLE owner", "CREATE ROLE heir", "CREATE TABLE t (id int PRIMARY KEY)", "ALTER TABLE t OWNER TO owner",
 		"CREATE FUNCTION nothing() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN END'")
@@ -109,7 +109,7 @@ func TestSchemaChangeBesideWaitingReassignment(t *testing.T) {
 	one, two := postgrestest.Start(t, nil), postgrestest.Start(t, nil)
 	own, client := leader(t, one, "app")
 	follower := region(t, two, "app")
-	postgrestest.Exec(t, follower, "SELECT pg_replication_origin_create('here'), set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('here')")
+	postgrestest.Exec(t, follower, "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_create('here'), pg_replication_origin_session_setup('here')")
 	c := catalog.Committed{Exporter: sidecarTo(t, one, "app"), Importer: own}
 	postgrestest.Exec(t, client, "SET synchronous_commit = local", "CREATE ROLE owner", "CREATE ROLE heir", "CREATE TABLE t ()", "ALTER TABLE t OWNER TO owner")
 	postgrestest.RequireStandby(t, client, "absent")

@@ -140,7 +140,7 @@ func TestFence(t *testing.T) {
 
 	t.Run("replay passes by its origin", func(t *testing.T) {
 		replay := postgrestest.Connect(t, s, "postgres")
-		postgrestest.Exec(t, replay, "SELECT pg_replication_origin_create('quorate_x')")
+		postgrestest.Exec(t, own, "SELECT pg_replication_origin_create('quorate_x')")
 		refused(t, replay, "25006", "INSERT INTO t VALUES (50)")
 		postgrestest.Exec(t, replay, "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('quorate_x')",
 			"INSERT INTO t VALUES (50)", "CREATE TABLE replayed (id int)")

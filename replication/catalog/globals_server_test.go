@@ -22,7 +22,7 @@ func TestGlobalsOfTheServer(t *testing.T) {
 	one, two := postgrestest.Start(t, nil), postgrestest.Start(t, nil)
 	own, client := leader(t, one, "app")
 	follower := region(t, two, "app")
-	postgrestest.Exec(t, follower, "SELECT pg_replication_origin_create('here'), set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('here')", "CREATE DATABASE only_here")
+	postgrestest.Exec(t, follower, "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_create('here'), pg_replication_origin_session_setup('here')", "CREATE DATABASE only_here")
 	postgrestest.Exec(t, client, "CREATE ROLE clerk", "CREATE DATABASE only_there")
 	replicate := func(t *testing.T, statements ...string) {
 		t.Helper()

@@ -39,6 +39,9 @@ func carry(t *testing.T, from, to *pgx.Conn) (problems []globals.Problem) {
 	t.Helper()
 	for _, message := range sentMessages(t, from) {
 		err := pgx.BeginFunc(ctx(t), to, func(tx pgx.Tx) error {
+			if message[0] == entry.UnfinishedPrefix {
+				return catalog.ReplayUnfinished(ctx(t), to, []byte(message[1]))
+			}
 			if message[0] != entry.GlobalsPrefix {
 				return catalog.ReplayDDL(ctx(t), tx, []byte(message[1]))
 			}
@@ -73,7 +76,7 @@ func globalsAreTheSame(t *testing.T, shards ...catalog.Placed) {
 		postgrestest.Exec(t, client, "CREATE SCHEMA eu")
 		place(t, own, shards...)
 	}
-	postgrestest.Exec(t, follower, "SELECT pg_replication_origin_create('here'), set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('here')",
+	postgrestest.Exec(t, follower, "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_create('here'), pg_replication_origin_session_setup('here')",
 		"CREATE ROLE local LOGIN", "CREATE ROLE met NOLOGIN")
 
 	const steps = `
@@ -111,6 +114,9 @@ func globalsAreTheSame(t *testing.T, shards ...catalog.Placed) {
 				continue
 			}
 			postgrestest.Exec(t, client, sql)
+		}
+		if _, err := catalog.SendUnreported(ctx(t), own, true, 0); err != nil {
+			t.Fatal(err)
 		}
 		if _, err := announceGlobals(ctx(t), own); err != nil {
 			t.Fatal(err)
@@ -185,6 +191,9 @@ func globalsAreTheSame(t *testing.T, shards ...catalog.Placed) {
 func rolesThatChange(t *testing.T, own, client, follower *pgx.Conn) {
 	announce := func(t *testing.T) {
 		t.Helper()
+		if _, err := catalog.SendUnreported(ctx(t), own, true, 0); err != nil {
+			t.Fatal(err)
+		}
 		if _, err := announceGlobals(ctx(t), own); err != nil {
 			t.Fatal(err)
 		}

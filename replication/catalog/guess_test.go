@@ -86,7 +86,7 @@ func TestGuesses(t *testing.T) {
 	})
 	t.Run("only the same command fulfils it", func(t *testing.T) {
 		follower := region(t, s, "copy")
-		postgrestest.Exec(t, follower, "SELECT pg_replication_origin_create('quorate_guesses')", "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('quorate_guesses')",
+		postgrestest.Exec(t, follower, "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_create('quorate_guesses')", "SELECT pg_replication_origin_session_setup('quorate_guesses')",
 			"SET session_replication_role = replica", "CREATE FUNCTION public.slow(int) RETURNS int IMMUTABLE LANGUAGE sql RETURN $1")
 		const table = "CREATE TABLE public.t (id int, n int, at timestamptz)"
 		const rewrite = "SET LOCAL quorate.compute_rewrites = on; ALTER TABLE t ALTER n TYPE bigint USING slow(n), ADD CHECK (n > 0)"

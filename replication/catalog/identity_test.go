@@ -39,7 +39,7 @@ func TestTablesWithoutAKey(t *testing.T) {
 			"CREATE TABLE nothing ()", "RESET quorate.bookkeeping", "SELECT quorate.protect_all(), quorate.identify_all()")
 		replay := postgrestest.Connect(t, s, name)
 		origin := "quorate_" + name
-		postgrestest.Exec(t, replay, "SELECT pg_replication_origin_create('"+origin+"')", "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('"+origin+"')", "SET session_replication_role = replica")
+		postgrestest.Exec(t, replay, "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_create('"+origin+"')", "SELECT pg_replication_origin_session_setup('"+origin+"')", "SET session_replication_role = replica")
 		replays = append(replays, replay)
 	}
 	forget := func(conn *pgx.Conn) {

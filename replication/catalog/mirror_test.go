@@ -29,7 +29,7 @@ func newMirror(t *testing.T) *mirror {
 	m := &mirror{follower: region(t, two, "app"), scratch: postgrestest.Connect(t, two, "postgres")}
 	m.own, m.client = leader(t, one, "app")
 	m.other = postgrestest.Connect(t, one, "app")
-	postgrestest.Exec(t, m.follower, "SELECT pg_replication_origin_create('here'), set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('here')")
+	postgrestest.Exec(t, m.follower, "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_create('here'), pg_replication_origin_session_setup('here')")
 	return m
 }
 

@@ -50,8 +50,8 @@ func newRegions(t *testing.T, s *postgres.Server, name string) *regions {
 	r.own, r.client = leader(t, s, r.leader)
 	region(t, s, r.follower)
 	r.replayer, r.visiting = postgrestest.Connect(t, s, r.follower), postgrestest.Connect(t, s, r.follower)
-	postgrestest.Exec(t, r.replayer, "SELECT pg_replication_origin_create('quorate_'||current_database())",
-		"SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('quorate_'||current_database())", "SET session_replication_role = replica", "SET search_path = pg_catalog")
+	postgrestest.Exec(t, r.replayer, "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_create('quorate_'||current_database())",
+		"SELECT pg_replication_origin_session_setup('quorate_'||current_database())", "SET session_replication_role = replica", "SET search_path = pg_catalog")
 	return r
 }
 

@@ -134,7 +134,7 @@ func TestPositionTakenOver(t *testing.T) {
 	session.Close()
 
 	// A crash before the origin was dropped leaves both.
-	postgrestest.Exec(t, s.target, fmt.Sprintf("SELECT pg_replication_origin_create('%s')", cfg.Origin), fmt.Sprintf("SELECT pg_replication_origin_advance('%s', '0/5')", cfg.Origin))
+	postgrestest.Exec(t, s.target, "SET quorate.sidecar = on", fmt.Sprintf("SELECT pg_replication_origin_create('%s')", cfg.Origin), fmt.Sprintf("SELECT pg_replication_origin_advance('%s', '0/5')", cfg.Origin))
 	session = s.open(1)
 	if at := session.Progress(); at != 6 {
 		t.Fatalf("begins at slot %d, want 6", at)

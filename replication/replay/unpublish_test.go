@@ -105,7 +105,7 @@ func TestLargeBatchIsNotPublished(t *testing.T) {
 		postgrestest.Exec(t, conn, fmt.Sprintf("INSERT INTO eu.t VALUES (%d, 0); UPDATE eu.t SET n = 1 WHERE id = %[1]d; DELETE FROM eu.t WHERE id = %[1]d", id))
 	}
 	spanning, foreign := postgrestest.Connect(t, c.server, c.destDB), postgrestest.Connect(t, c.server, c.destDB)
-	postgrestest.Exec(t, foreign, "SELECT pg_replication_origin_create('of_"+c.destDB+"')", "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('of_"+c.destDB+"')")
+	postgrestest.Exec(t, foreign, "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_create('of_"+c.destDB+"')", "SELECT pg_replication_origin_session_setup('of_"+c.destDB+"')")
 	postgrestest.Exec(t, spanning, "BEGIN")
 	write(spanning, -1)
 	write(c.target, -2)

@@ -27,7 +27,7 @@ func TestValidationIsNotRepeated(t *testing.T) {
 
 	// This row exists only on the follower, where a scan would refuse it.
 	intruder := postgrestest.Connect(t, p.server, p.destDB)
-	postgrestest.Exec(t, intruder, "SELECT pg_replication_origin_create('intruder_"+p.destDB+"')", "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('intruder_"+p.destDB+"')",
+	postgrestest.Exec(t, intruder, "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_create('intruder_"+p.destDB+"')", "SELECT pg_replication_origin_session_setup('intruder_"+p.destDB+"')",
 		"SET session_replication_role = replica", "INSERT INTO plain VALUES (2, 2)")
 	reader := postgrestest.Connect(t, p.server, p.destDB)
 	postgrestest.Exec(t, reader, "BEGIN", "SELECT FROM plain, parent, parted, loose")

@@ -58,8 +58,8 @@ func newRegions(t *testing.T, s *postgres.Server) *regions {
 	postgrestest.Exec(t, r.leader.Conn, "SELECT pg_create_logical_replication_slot(current_database(), 'test_decoding')")
 	must(t, catalog.OpenFence(t.Context(), r.leader.Conn, catalog.DefaultShard, 1, 1))
 	r.replayer = postgrestest.Connect(t, s, r.follower.name)
-	postgrestest.Exec(t, r.replayer, "SELECT pg_replication_origin_create('quorate_' || current_database())",
-		"SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_session_setup('quorate_' || current_database())", "SET session_replication_role = replica")
+	postgrestest.Exec(t, r.replayer, "SELECT set_config('quorate.sidecar', 'on', false), pg_replication_origin_create('quorate_' || current_database())",
+		"SELECT pg_replication_origin_session_setup('quorate_' || current_database())", "SET session_replication_role = replica")
 	return r
 }
 
