@@ -267,24 +267,64 @@ func TestHandBack(t *testing.T) {
 	})
 }
 
-// A replica that is told to campaign last does so although the leader fails before its next heartbeat.
-func TestLastCountsAtOnce(t *testing.T) {
-	for seed := range uint64(20) {
-		f := newFlock(t, seed, 3, 1, false, func(*Config) {})
-		if !f.run(8*time.Second, f.led) {
-			t.Fatalf("seed %d: no leader", seed)
+func (f *flock) setTurn(p *process, turn Turn) {
+	f.enter(p, p.lives, func() {
+		p.members[0].core.SetPreference(p.clock(f.now), Preference{Turn: turn})
+		f.settle(p, 0)
+	})
+}
+
+// loseLeader returns a flock of three whose leader has just crashed, and the two others.
+func loseLeader(t *testing.T, seed uint64) (f *flock, one, other *process) {
+	f = newFlock(t, seed, 3, 1, false, func(*Config) {})
+	if !f.run(8*time.Second, f.led) {
+		t.Fatalf("seed %d: no leader", seed)
+	}
+	f.run(time.Second, nil)
+	lost := f.leader(0)
+	f.crash(lost)
+	f.run(100*time.Millisecond, nil) // in which its last messages arrive
+	return f, f.procs[int(lost.id)%3], f.procs[int(lost.id+1)%3]
+}
+
+// The turns count although the leader fails before its next heartbeat.
+func TestTheEarlierTurnWins(t *testing.T) {
+	for _, turns := range [][2]Turn{{TurnFirst, TurnLate}, {TurnFirst, TurnLast}, {TurnLate, TurnLast}} {
+		for seed := range uint64(20) {
+			f, earlier, later := loseLeader(t, seed)
+			f.setTurn(earlier, turns[0])
+			f.setTurn(later, turns[1])
+			if !f.run(8*time.Second, f.led) || f.leader(0) != earlier {
+				t.Errorf("seed %d: of the turns %v, the earlier one does not lead", seed, turns)
+			}
 		}
-		f.run(time.Second, nil)
-		lost := f.leader(0)
-		f.crash(lost)
-		f.run(100*time.Millisecond, nil) // in which its last messages arrive
-		last := f.procs[int(lost.id)%len(f.procs)]
-		f.enter(last, last.lives, func() {
-			last.members[0].core.SetPreference(last.clock(f.now), Preference{Last: true})
-			f.settle(last, 0)
-		})
-		if !f.run(8*time.Second, f.led) || f.leader(0) == last {
-			t.Errorf("seed %d: replica %d campaigns last, but the other one does not lead", seed, last.id)
+	}
+}
+
+func TestTheLastTurnWaitsForAReplicaThatComesBack(t *testing.T) {
+	for seed := range uint64(40) {
+		f, late, last := loseLeader(t, seed)
+		f.setTurn(last, TurnLast)
+		f.crash(late)
+		f.run(10*time.Second+time.Duration(seed)*37*time.Millisecond, nil)
+		f.start(late)
+		f.setTurn(late, TurnLate)
+		if !f.run(20*time.Second, f.led) || f.leader(0) != late {
+			t.Errorf("seed %d: the replica that came back does not lead", seed)
+		}
+	}
+}
+
+func TestTheLastTurnLeadsIfNoOtherCan(t *testing.T) {
+	for seed := range uint64(20) {
+		f, one, other := loseLeader(t, seed)
+		f.setTurn(one, TurnLast)
+		f.setTurn(other, TurnLast)
+		f.isolate(other.id, true)
+		f.run(10*time.Second, nil)
+		clear(f.cut)
+		if !f.run(10*time.Second, f.led) {
+			t.Errorf("seed %d: no leader", seed)
 		}
 	}
 }

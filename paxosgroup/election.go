@@ -82,9 +82,7 @@ func (r *Replica) resetElection(from Instant) {
 // is starting, and the preferred region's database may be ready a little later than the
 // others.
 func (r *Replica) deferToPreferred(t time.Duration) {
-	if r.last {
-		r.electionAt = r.electionAt.Add(t + r.patience())
-	}
+	r.electionAt = r.electionAt.Add(r.turnDelay(r.turn))
 	p := r.cfg.PreferredRegion
 	if p == "" || p == r.cfg.Region {
 		return
@@ -98,6 +96,11 @@ func (r *Replica) deferToPreferred(t time.Duration) {
 			return
 		}
 	}
+}
+
+// turnDelay returns how long a replica waits to let some turns pass.
+func (r *Replica) turnDelay(turns Turn) time.Duration {
+	return time.Duration(turns) * (r.electionTimeout() + r.patience())
 }
 
 // awaitsPreferred reports whether the cluster is new, and the preferred region is
@@ -176,8 +179,11 @@ func (r *Replica) sendPreVotes() {
 }
 
 func (r *Replica) checkPreVote() {
-	switch {
-	case r.quorums.phase1(r.bits.set(r.candidacy.granted)):
+	switch granted := r.quorums.phase1(r.bits.set(r.candidacy.granted)); {
+	case granted && r.lostTurn:
+		r.lostTurn = false
+		r.stepDown("")
+	case granted:
 		r.startPrepare(Ballot{})
 	case !r.quorums.phase1Without(r.bits.set(r.candidacy.refused)):
 		r.failCandidacy()
@@ -198,6 +204,7 @@ func add(ids []ReplicaID, id ReplicaID) []ReplicaID {
 func (r *Replica) failCandidacy() {
 	failures := r.candidacy.failures
 	quick := r.candidacy.until > r.now // refused, not unanswered
+	r.lostTurn = r.turn == TurnLast && r.stage == asking
 	if quick || r.stage != asking {
 		failures++
 	}

@@ -22,8 +22,20 @@ const (
 type Preference struct {
 	Region   string // see Config.PreferredRegion
 	HandBack bool   // see Config.HandBack
-	Last     bool   // this replica campaigns only after the others have had their chance
+	Turn     Turn
 }
+
+// Turn says when a replica campaigns: after the replicas of each earlier turn have had their chance.
+type Turn int8
+
+// The turns.
+const (
+	TurnFirst Turn = iota
+	TurnLate
+	// TurnLast also begins its wait again when a quorum answers that did not before. A replica that has just come back
+	// then has its chance too.
+	TurnLast
+)
 
 // SetPreference changes who should lead.
 func (r *Replica) SetPreference(now Instant, p Preference) {
@@ -31,10 +43,10 @@ func (r *Replica) SetPreference(now Instant, p Preference) {
 	if h := &r.handBack; p.Region != r.cfg.PreferredRegion || p.HandBack != r.cfg.HandBack {
 		h.failures, h.after, h.fitSince = 0, 0, 0
 	}
-	if p.Last && !r.last { // the leader may fail before its next heartbeat sets the timer again
-		r.electionAt = r.electionAt.Add(r.electionTimeout() + r.patience())
+	if p.Turn > r.turn { // the leader may fail before its next heartbeat sets the timer again
+		r.electionAt = r.electionAt.Add(r.turnDelay(p.Turn - r.turn))
 	}
-	r.cfg.PreferredRegion, r.cfg.HandBack, r.last = p.Region, p.HandBack, p.Last
+	r.cfg.PreferredRegion, r.cfg.HandBack, r.turn = p.Region, p.HandBack, p.Turn
 }
 
 // preferred returns the voter of the preferred region, if that is not this one.
@@ -54,6 +66,7 @@ func (r *Replica) preferred() *peer {
 // next offer comes later.
 func (r *Replica) noteTenure(b Ballot) {
 	h := &r.handBack
+	r.lostTurn = false
 	if h.tenure == b {
 		return
 	}

@@ -98,7 +98,8 @@ type Replica struct {
 	probeAt      Instant
 	electable    bool
 	electableAt  Instant // since when
-	last         bool    // see Preference
+	turn         Turn    // see Preference
+	lostTurn     bool    // see TurnLast: its latest pre-vote found no quorum
 	incarnation  Incarnation
 	applied      Slot
 	released     Ballot // this replica gave that leadership up; announced at releaseAt

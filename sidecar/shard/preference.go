@@ -19,7 +19,7 @@ func (s *Shard) Preferred() string {
 // preference returns who should win an election in the shard's group now.
 func (tr *Transfers) preference() paxosgroup.Preference {
 	s := tr.shard
-	p := paxosgroup.Preference{Region: s.Preferred(), HandBack: s.cfg.Current().LeaderHandBack || !s.IsMain(), Last: s.set.OwnHandicaps().CampaignsLast()}
+	p := paxosgroup.Preference{Region: s.Preferred(), HandBack: s.cfg.Current().LeaderHandBack || !s.IsMain(), Turn: s.set.OwnHandicaps().Turn()}
 	if s.set.handicapsByName(p.Region).LosesPreference() {
 		p.Region = ""
 	}

@@ -3,11 +3,12 @@ package shard
 import (
 	"testing"
 
+	"quorate/paxosgroup"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/health"
 )
 
-func TestARegionAtRiskCampaignsLast(t *testing.T) {
+func TestARegionAtRiskCampaignsLate(t *testing.T) {
 	main, eu := withShard()
 	for _, on := range []bool{true, false} {
 		changed := main.set.risk.changed()
@@ -18,8 +19,8 @@ func TestARegionAtRiskCampaignsLast(t *testing.T) {
 			t.Errorf("the groups are not told that the risk is %v", on)
 		}
 		for _, s := range []*Shard{main, eu} {
-			if last := s.transfers.preference().Last; last != on {
-				t.Errorf("with risk %v, shard %s campaigns last: %v", on, s.name, last)
+			if late := s.transfers.preference().Turn == paxosgroup.TurnLate; late != on {
+				t.Errorf("with risk %v, shard %s campaigns late: %v", on, s.name, late)
 			}
 		}
 	}
@@ -51,7 +52,7 @@ func TestARegionThatDiffersIsNotPreferred(t *testing.T) {
 		default:
 			t.Errorf("the groups are not told that %v differ", tc.differing)
 		}
-		if p := main.transfers.preference(); p.Region != tc.preferred || p.Last != tc.last {
+		if p := main.transfers.preference(); p.Region != tc.preferred || (p.Turn == paxosgroup.TurnLast) != tc.last {
 			t.Errorf("while %v differ, the preference is %+v", tc.differing, p)
 		}
 	}

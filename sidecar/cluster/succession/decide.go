@@ -31,24 +31,39 @@ const (
 type policy struct {
 	barred Handicaps // a region with one of these is no successor
 	worse  Handicaps // nor is one with one of these, unless the leader has that too
+	// lastResort rules a region out while one without these handicaps could lead, however slowly. A stalled leader takes
+	// a steady successor before a resting one, and waits for one that is slow, but neither is worth wrong values.
+	lastResort Handicaps
 	// planned says that the leader takes writes until the successor is ready, and asks each region before it hands over.
-	// So a small lag costs nothing, and an earlier answer that a region cannot lead does not count.
+	// So an earlier answer that a region cannot lead does not count.
 	planned bool
+	prefers bool // a small lag costs nothing, so the preferred region goes first if it is nearly as far as the others
+	resigns resignation
 }
+
+// resignation says when a leader gives way although it has no successor.
+type resignation uint8
+
+const (
+	never resignation = iota
+	// unlessAlone lets the only database keep its term while its server is away: an election could only choose it again.
+	unlessAlone
+	always
+)
 
 // policies has no bar against Unable where the leader acts on earlier answers, because they may be out of date.
 var policies = [causes]policy{
-	Failure:       {barred: Silent},
-	LostServer:    {barred: Silent},
-	Stop:          {barred: Silent, planned: true},
-	Departure:     {barred: Silent, planned: true},
-	FullDisk:      {barred: Silent, planned: true},
-	Stall:         {barred: Silent | Unable | Slow},
-	Drain:         {barred: Silent | Drained, worse: Differs, planned: true},
-	StandIn:       {barred: Silent | Drained | Resting, worse: Differs, planned: true},
-	HandBack:      {barred: Silent | Differs | Drained | Newer | Resting, worse: AtRisk, planned: true},
-	Backlog:       {barred: Silent | Unable | Behind, worse: Differs | Newer | AtRisk},
-	SlowPromotion: {barred: Silent | Unable | Behind | Slow, worse: Differs | Newer | AtRisk},
+	Failure:       {barred: Silent, resigns: always},
+	LostServer:    {barred: Silent, resigns: unlessAlone},
+	Stop:          {barred: Silent, planned: true, prefers: true, resigns: always},
+	Departure:     {barred: Silent, planned: true, prefers: true},
+	FullDisk:      {barred: Silent, planned: true, prefers: true},
+	Stall:         {barred: Silent | Unable | Slow, lastResort: Differs},
+	Drain:         {barred: Silent | Drained, worse: Differs, planned: true, prefers: true},
+	StandIn:       {barred: Silent | Drained | Resting, worse: Differs, planned: true, prefers: true},
+	HandBack:      {barred: Silent | Differs | Drained | Newer | Resting, worse: AtRisk, planned: true, prefers: true},
+	Backlog:       {barred: Silent | Unable | Behind, worse: Differs | Newer | AtRisk, prefers: true},
+	SlowPromotion: {barred: Silent | Unable | Behind | Slow, worse: Differs | Newer | AtRisk, prefers: true},
 }
 
 // Decision says whether a leader gives way, and to whom.
@@ -72,9 +87,7 @@ func (d Decision) Objections() string {
 func Decide(cause Cause, own Handicaps, others []Region) Decision {
 	var d Decision
 	p := policies[cause]
-	if cause == Stall {
-		p.barred |= differingOnlyAsLastResort(others)
-	}
+	p.barred |= p.lastResort.If(slices.ContainsFunc(others, func(r Region) bool { return r.Handicaps&(Silent|Unable|p.lastResort) == 0 }))
 	for _, r := range others {
 		if p.planned {
 			r.Handicaps &^= Unable
@@ -86,9 +99,8 @@ func Decide(cause Cause, own Handicaps, others []Region) Decision {
 			d.Successors = append(d.Successors, r)
 		}
 	}
-	rank(d.Successors, p.planned || cause == Backlog || cause == SlowPromotion)
-	// The only database keeps its term while its server is away: an election could only choose it again.
-	d.GivesWay = len(d.Successors) > 0 || cause == Failure || cause == Stop || cause == LostServer && len(others) > 0
+	rank(d.Successors, p.prefers)
+	d.GivesWay = len(d.Successors) > 0 || p.resigns == always || p.resigns == unlessAlone && len(others) > 0
 	return d
 }
 
@@ -111,10 +123,4 @@ func rank(regions []Region, prefers bool) {
 	slices.SortStableFunc(regions, func(a, b Region) int {
 		return cmp.Or(cmp.Compare(a.Handicaps, b.Handicaps), cmp.Compare(progress(b), progress(a)))
 	})
-}
-
-// differingOnlyAsLastResort returns Differs if a region that does not differ could lead, however slowly. A stalled leader
-// takes a steady successor before a resting one, and waits for one that is slow, but neither is worth wrong values.
-func differingOnlyAsLastResort(others []Region) Handicaps {
-	return Differs.If(slices.ContainsFunc(others, func(r Region) bool { return r.Handicaps&(Silent|Differs|Unable) == 0 }))
 }

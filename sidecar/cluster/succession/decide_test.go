@@ -22,42 +22,67 @@ func names(regions []Region) string {
 // Each cell says what becomes of a region with one handicap, although it is preferred and has applied most:
 //
 //	first  the handicap does not count
-//	last   it follows a sound region, and the leader gives way to it if there is none
-//	only   it is a successor only if there is no sound region
+//	last   it follows a region with a lighter handicap, and the leader gives way to it if there is none
+//	only   it is a successor only if no other region could lead
 //	stay   it is no successor, and without another the leader stays
 //	none   it is no successor, and the leader gives way all the same
-func TestEveryCauseAgainstEveryHandicap(t *testing.T) {
-	table := [causes]string{
-		//              Resting Slow Behind AtRisk Newer Drained Unable Differs Silent
-		Failure:       "last    last last   last   last  last    last   last    none",
-		LostServer:    "last    last last   last   last  last    last   last    none",
-		Stop:          "last    last last   last   last  last    first  last    none",
-		Departure:     "last    last last   last   last  last    first  last    stay",
-		FullDisk:      "last    last last   last   last  last    first  last    stay",
-		Stall:         "last    stay last   last   last  last    stay   only    stay",
-		Drain:         "last    last last   last   last  stay    first  stay    stay",
-		StandIn:       "stay    last last   last   last  stay    first  stay    stay",
-		HandBack:      "stay    last last   stay   stay  stay    first  stay    stay",
-		Backlog:       "last    last stay   stay   stay  last    stay   stay    stay",
-		SlowPromotion: "last    stay stay   stay   stay  last    stay   stay    stay",
-	}
-	type outcome struct {
-		besideSound, alone string
-		givesWayAlone      bool
-	}
-	outcomes := map[string]outcome{
-		"first": {"r2 r3", "r2", true}, "last": {"r3 r2", "r2", true}, "only": {"r3", "r2", true}, "stay": {"r3", "", false}, "none": {"r3", "", true},
-	}
-	for cause, row := range table {
-		cells := strings.Fields(row)
-		if len(cells) != len(predicates) || len(cells) != len(handicaps) {
-			t.Fatalf("cause %d has %d cells for %d handicaps", cause, len(cells), len(predicates))
+var outcomes = [causes]string{
+	//              Resting Slow Behind AtRisk Newer Drained Unable Differs Silent
+	Failure:       "last    last last   last   last  last    last   last    none",
+	LostServer:    "last    last last   last   last  last    last   last    none",
+	Stop:          "last    last last   last   last  last    first  last    none",
+	Departure:     "last    last last   last   last  last    first  last    stay",
+	FullDisk:      "last    last last   last   last  last    first  last    stay",
+	Stall:         "last    stay last   last   last  last    stay   only    stay",
+	Drain:         "last    last last   last   last  stay    first  stay    stay",
+	StandIn:       "stay    last last   last   last  stay    first  stay    stay",
+	HandBack:      "stay    last last   stay   stay  stay    first  stay    stay",
+	Backlog:       "last    last stay   stay   stay  last    stay   stay    stay",
+	SlowPromotion: "last    stay stay   stay   stay  last    stay   stay    stay",
+}
+
+// Each of two regions has one handicap or none. The table says what becomes of both.
+func TestEveryCauseAgainstEveryPairOfHandicaps(t *testing.T) {
+	for cause, row := range outcomes {
+		cells, all := strings.Fields("first "+row), append([]Handicaps{0}, handicaps...)
+		if len(cells) != len(predicates)+1 || len(cells) != len(all) {
+			t.Fatalf("cause %d has %d cells for %d handicaps", cause, len(cells)-1, len(predicates))
 		}
-		for i, h := range handicaps {
-			regions := []Region{{Name: "r2", Applied: 11, Preferred: true, Handicaps: h}, {Name: "r3", Applied: 10}}
-			both, alone := Decide(Cause(cause), 0, regions), Decide(Cause(cause), 0, regions[:1])
-			if got := (outcome{names(both.Successors), names(alone.Successors), alone.GivesWay}); got != outcomes[cells[i]] || !both.GivesWay {
-				t.Errorf("cause %d, and r2 %s: got %+v, want %q", cause, h, got, cells[i])
+		succeeds := func(i int, beside Handicaps) bool {
+			return cells[i] == "first" || cells[i] == "last" || cells[i] == "only" && beside >= Unable
+		}
+		weight := func(i int) Handicaps { return all[i].If(cells[i] != "first") }
+		for i, h2 := range all {
+			r2 := Region{Name: "r2", Applied: 11, Preferred: true, Handicaps: h2}
+			if d := Decide(Cause(cause), 0, []Region{r2}); (len(d.Successors) == 1) != succeeds(i, Silent) || d.GivesWay != (cells[i] != "stay") {
+				t.Errorf("cause %d, and r2 %s: got %+v, want %q", cause, h2, d, cells[i])
+			}
+			for j, h3 := range all {
+				var want []Region
+				r3 := Region{Name: "r3", Applied: 10, Handicaps: h3}
+				if succeeds(i, h3) {
+					want = append(want, r2)
+				}
+				if succeeds(j, h2) {
+					want = append(want, r3)
+				}
+				if weight(j) < weight(i) {
+					slices.Reverse(want)
+				}
+				d := Decide(Cause(cause), 0, []Region{r2, r3})
+				if names(d.Successors) != names(want) || d.GivesWay != (len(want) > 0 || cells[i] == "none") {
+					t.Errorf("cause %d, r2 %s, and r3 %s: got %+v, want %q", cause, h2, h3, d, names(want))
+				}
+			}
+		}
+	}
+}
+
+func TestARegionThatDiffersCampaignsAfterAllOthers(t *testing.T) {
+	for sound := range Differs {
+		for other := range Differs {
+			if (Differs | other).Turn() <= sound.Turn() {
+				t.Fatalf("handicaps %b do not campaign after %b", Differs|other, sound)
 			}
 		}
 	}

@@ -54,8 +54,16 @@ func (h Handicaps) If(condition bool) Handicaps {
 	return 0
 }
 
-// CampaignsLast reports whether a region with these handicaps lets the others go first in an election.
-func (h Handicaps) CampaignsLast() bool { return h&(AtRisk|Newer|Drained|Differs) != 0 }
+// Turn returns when a region with these handicaps campaigns in an election.
+func (h Handicaps) Turn() paxosgroup.Turn {
+	switch {
+	case h&Differs != 0:
+		return paxosgroup.TurnLast
+	case h&(AtRisk|Newer|Drained) != 0:
+		return paxosgroup.TurnLate
+	}
+	return paxosgroup.TurnFirst
+}
 
 // LosesPreference reports whether the other regions stop treating a region with these handicaps as the preferred leader.
 func (h Handicaps) LosesPreference() bool { return h&(Newer|Drained|Differs) != 0 }
