@@ -5,8 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"time"
-
-	"quorate/replication/pgsession"
 )
 
 // serverStopsFile in data_dir tells a sidecar that is about to be stopped that its server will be stopped next.
@@ -23,12 +21,12 @@ func takeServerStops(dataDir string) bool {
 
 // prepareShutdown ends the sessions of clients if the server is about to shut down. One with temporary objects commits
 // when it ends, and the shutdown would wait for ever for a sidecar that is gone.
-func (p *process) prepareShutdown(ctx context.Context, interrupt pgsession.Interrupter) {
+func (p *process) prepareShutdown(ctx context.Context) {
 	if !takeServerStops(p.cfg.DataDir) || p.db == nil {
 		return
 	}
 	p.log.Info("PostgreSQL stops next: ending the sessions of its clients")
-	ctx, cancel := context.WithTimeout(pgsession.WithInterrupter(ctx, interrupt), clientsEndWithin)
+	ctx, cancel := context.WithTimeout(ctx, clientsEndWithin)
 	defer cancel()
 	if err := p.db.EndAllClients(ctx); err != nil {
 		p.log.Warn("sessions with temporary tables may keep PostgreSQL from shutting down: stop it with -m immediate then", "err", err)

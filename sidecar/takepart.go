@@ -115,7 +115,7 @@ func (p *process) serve(ctx context.Context, id cluster.Identity, engine *consen
 			// A frozen or retired region has nobody to hand over to, and must not go on serving while it tries.
 			if !errors.Is(context.Cause(asked), errRecovering) {
 				shards.Leave(ctx)
-				p.prepareShutdown(ctx, p.gateway.Local().Doubt().Interrupt)
+				p.prepareShutdown(ctx)
 			}
 		case <-ctx.Done():
 		}

@@ -1,6 +1,6 @@
 package pgsession
 
-import "context"
+import "sync/atomic"
 
 // Name is an SQL expression for a row t of pg_stat_get_activity. No later session has the same name.
 const Name = `t.pid || ' ' || extract(epoch FROM t.backend_start)`
@@ -10,17 +10,16 @@ const Name = `t.pid || ' ' || extract(epoch FROM t.backend_start)`
 // done with the Name of each session that it has terminated.
 type Interrupter func() (done func(sessions []string))
 
-type interrupterKey struct{}
+// The Interrupter belongs to the process, like the record of signals, so that no caller of Terminate can leave it out.
+var interrupter atomic.Pointer[Interrupter]
 
-// WithInterrupter returns a context in which Interrupt calls i.
-func WithInterrupter(ctx context.Context, i Interrupter) context.Context {
-	return context.WithValue(ctx, interrupterKey{}, i)
-}
+// SetInterrupter names the Interrupter of the process: that of its region. A process without a region, such as a tool,
+// passes nothing on to clients, and so has nothing to hold back.
+func SetInterrupter(i Interrupter) { interrupter.Store(&i) }
 
-// Interrupt calls the Interrupter of ctx, if there is one.
-func Interrupt(ctx context.Context) (done func(sessions []string)) {
-	if i, ok := ctx.Value(interrupterKey{}).(Interrupter); ok {
-		return i()
+func interrupt() (done func(sessions []string)) {
+	if i := interrupter.Load(); i != nil && *i != nil {
+		return (*i)()
 	}
 	return func([]string) {}
 }

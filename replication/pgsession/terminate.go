@@ -29,7 +29,7 @@ type Termination struct {
 	Args []string
 	// Spare is an optional condition on t, a row of pg_stat_get_activity. Such a session is found, but gets no signal.
 	Spare string
-	// Caution says when Interrupt precedes the signal.
+	// Caution says when the Interrupter precedes the signal.
 	Caution Caution
 	// Wait is how long Terminate waits for the sessions to exit. It is no error if they take longer.
 	Wait time.Duration
@@ -79,7 +79,7 @@ func (all Sessions) where(keep func(Session) bool) Sessions {
 	return slices.DeleteFunc(slices.Clone(all), func(s Session) bool { return !keep(s) })
 }
 
-// Terminate is the only way in which Quorate ends sessions. It signals none twice, and calls Interrupt before it signals
+// Terminate is the only way in which Quorate ends sessions. It signals none twice, and calls the Interrupter before it signals
 // one that may be in COMMIT. It logs and counts each session of a client that it ends. It returns all sessions that
 // match, also those that had their signal before, so a caller can repeat it until there are none. After an error the result
 // still has those that are known to be terminated.
@@ -123,7 +123,7 @@ func (t Termination) suspects(s Session) bool {
 func (t Termination) signal(ctx context.Context, conn *pgconn.PgConn, claimed Names, suspects bool) (Sessions, error) {
 	done := func([]string) {}
 	if suspects {
-		done = Interrupt(ctx)
+		done = interrupt()
 	}
 	found, err := t.run(ctx, conn, claimed, suspects || t.Caution == Never)
 	sent := found.Terminated().Names()

@@ -45,7 +45,8 @@ func TestTerminate(t *testing.T) {
 		open(admin.Config().User, "quorate report")
 		writer, spared := open("clerk", "report writer", "BEGIN", "INSERT INTO t VALUES (1)"), open("clerk", "report spared")
 		var interrupted []string
-		ctx := WithInterrupter(t.Context(), func() func([]string) {
+		defer SetInterrupter(nil)
+		SetInterrupter(func() func([]string) {
 			if Ended(writer.PgConn()) {
 				t.Error("the writer was ended before Interrupt")
 			}
@@ -53,7 +54,7 @@ func TestTerminate(t *testing.T) {
 		})
 		all, before := named("report"), ForFence.Ended()
 		all.Spare, all.Wait = "t.application_name = 'report spared'", time.Minute
-		found, err := Terminate(ctx, admin.PgConn(), all)
+		found, err := Terminate(t.Context(), admin.PgConn(), all)
 		if err != nil || len(found) != 4 || len(found.Terminated()) != 3 || ForFence.Ended() != before+2 {
 			t.Fatalf("found %+v and counted %d, want 4 sessions, 3 of them terminated and 2 counted: %v", found, ForFence.Ended()-before, err)
 		}

@@ -43,7 +43,7 @@ func (c *connection) watchExport(ctx context.Context, walsender uint32) (stop fu
 	if !snapshot.ForRegion(ctx) {
 		return func(bool) {}
 	}
-	ctx, cancel := context.WithCancel(pgsession.WithInterrupter(ctx, c.region.doubt.Interrupt))
+	ctx, cancel := context.WithCancel(ctx)
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		if err := c.clearWay(ctx, walsender); err != nil && ctx.Err() == nil {

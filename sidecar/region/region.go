@@ -125,6 +125,7 @@ func New(c Config) *Region {
 	if r.doubt == nil {
 		r.doubt = doubt.New(s.Region.DataDir)
 	}
+	pgsession.SetInterrupter(r.doubt.Interrupt)
 	r.shards = shard.NewSet(s, shard.Shared{Database: r, Monitor: r.mu, Ledger: r.ledger, Health: r.health, Stoppages: r.stoppages})
 	r.main = r.shards.Main()
 	r.log = r.main.Logger()
@@ -143,7 +144,7 @@ func (r *Region) Run(ctx context.Context, db *pgserver.Server, member *cluster.M
 	if db != nil {
 		r.firstDatabase.Store(new(db.DatabaseName()))
 	}
-	g, ctx := errgroup.WithContext(pgsession.WithInterrupter(ctx, r.doubt.Interrupt))
+	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return r.shards.Run(ctx, member) })
 	g.Go(func() error { return r.proofs.Run(ctx, db) })
 	if db != nil {

@@ -9,7 +9,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"quorate/replication/pgsession"
 	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
@@ -92,7 +91,7 @@ func (s *service) Connect(stream sidecarpb.Gateway_ConnectServer) error {
 
 // endAbandoned ends the statement that keeps a session alive after its stream, and with it the session's locks.
 func (s *service) endAbandoned(ctx context.Context, process uint32) {
-	ctx, cancel := context.WithTimeout(pgsession.WithInterrupter(context.WithoutCancel(ctx), s.local.Doubt().Interrupt), 2*abandonedMax)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*abandonedMax)
 	defer cancel()
 	if err := s.local.db.EndAbandoned(ctx, process, abandonedMax); err != nil {
 		s.local.log.Warn("cannot end a session whose gateway is gone: it keeps its locks until its statement ends", "pid", process, "err", err)
