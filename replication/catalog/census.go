@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
@@ -253,10 +254,11 @@ func EndClients(ctx context.Context, conn *pgx.Conn, database string) error {
 	return nil
 }
 
-// EndOwnSessions terminates the sidecar's sessions in a database to which conn is not connected. It does not wait for their end.
+// EndOwnSessions terminates the sidecar's sessions in a database to which conn is not connected, its walsender included.
+// It returns when they have exited, or fails when ctx ends.
 func EndOwnSessions(ctx context.Context, conn *pgx.Conn, database string) error {
 	const own = `SELECT a.pid FROM pg_stat_activity a WHERE a.datname = $1 AND ` + ownname.Session + ` AND a.usename = session_user AND a.wait_event IS DISTINCT FROM 'SyncRep'`
-	_, err := pgsession.Terminate(ctx, conn.PgConn(), pgsession.Termination{Reason: pgsession.ForDatabaseCommand, Of: own, Args: []string{database}, Caution: pgsession.Never})
+	_, err := pgsession.Terminate(ctx, conn.PgConn(), pgsession.Termination{Reason: pgsession.ForDatabaseCommand, Of: own, Args: []string{database}, Caution: pgsession.Never, Wait: math.MaxInt64})
 	if err != nil {
 		return fmt.Errorf("end the sidecar's sessions in database %s: %w", database, err)
 	}

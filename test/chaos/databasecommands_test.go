@@ -213,7 +213,7 @@ func databasePoints() []point {
 
 // databaseEdits put these points into the copies of the sources.
 var databaseEdits = []edit{
-	{"sidecar/shard/database/release.go", "\treturn catalog.EndOwnSessions(ctx, first, d.Name)\n", "\tchaosPoint(\"database released\")\n\treturn catalog.EndOwnSessions(ctx, first, d.Name)\n"},
+	{"sidecar/shard/database/release.go", "\ts.noteRecord(record)\n\treturn nil\n", "\ts.noteRecord(record)\n\tchaosPoint(\"database released\")\n\treturn nil\n"},
 	{"sidecar/shard/database/census.go", "effect func(pgx.Tx) error) error {\n",
 		"effect func(pgx.Tx) error) error {\n\tchaosPoint(\"database \" + string(change.Step) + \" here\")\n\tdefer chaosPoint(\"database \" + string(change.Step) + \" recorded\")\n"},
 	{"sidecar/shard/database/receive.go", "\tr.expected = append(r.expected, s.expect(change.Name))\n",

@@ -29,9 +29,11 @@ const (
 	// yieldWithin bounds the wait for commits in flight, and releaseWithin all that precedes the command.
 	yieldWithin   = 2 * time.Second
 	releaseWithin = 30 * time.Second
-	// takeBackRetry is the pause after a database could not be connected again, and takeBackWithin bounds those attempts.
-	takeBackRetry  = 100 * time.Millisecond
-	takeBackWithin = 30 * time.Second
+	// takeBackRetry is the pause after a database could not be connected again, and takeBackWithin is how long the command's
+	// client waits for that. After so long a failure is logged, and the pause is takeBackRetryMax.
+	takeBackRetry    = 100 * time.Millisecond
+	takeBackWithin   = 30 * time.Second
+	takeBackRetryMax = 2 * time.Second
 	// holdersWithin is how long a session may keep the sidecar out of a database after the end of its release.
 	holdersWithin = time.Second
 	// recallWithin bounds one wait of the vetting for the return of a database.
@@ -141,7 +143,7 @@ func (s *Set) release(ctx context.Context, d *Database, own *release, r Release)
 		return false, errors.Join(err, s.reopen(d))
 	}
 	// From here on there is no way back but a new connection. It is not for the client to cause that.
-	ctx, cancel := context.WithTimeout(s.ended, releaseWithin)
+	lasting, cancel := context.WithTimeout(s.ended, releaseWithin)
 	defer cancel()
 	s.mu.Update(func() {
 		s.unvetted[d.ID] = census.WithOID(d.OID).Stamp
@@ -149,9 +151,14 @@ func (s *Set) release(ctx context.Context, d *Database, own *release, r Release)
 			own.present = append(own.present, p.OID)
 		}
 	})
-	if err := s.letGo(ctx, first, d, term); err != nil {
+	if err := s.letGo(lasting, first, d, term); err != nil {
 		s.fail(fmt.Errorf("release database %s: %w", d.Name, err))
 		return false, err
+	}
+	// PostgreSQL does not wait for a replication slot that is in use. If this fails, the database is only taken back.
+	if err := catalog.EndOwnSessions(ctx, first, d.Name); err != nil {
+		s.cfg.Logger.Warn("a command on a database is refused, because the sidecar's sessions in it have not ended", "database", d.Name, "err", err)
+		return false, refusal("55006", "Repeat the command.", "database %q is being accessed by sessions of the sidecar that have not ended yet", d.Name)
 	}
 	return true, nil
 }
@@ -277,37 +284,57 @@ func (s *Set) letGo(ctx context.Context, first *pgx.Conn, d *Database, term paxo
 		return err
 	}
 	s.noteRecord(record)
-	return catalog.EndOwnSessions(ctx, first, d.Name)
+	return nil
 }
 
-// takeBackReleased connects the released databases again for which no command runs, until ctx ends.
+// takeBackReleased connects the released databases again for which no command runs, until ctx ends. One that fails
+// stays out of service and is tried again. The others lose nothing by that, so it does not end the connection.
 func (s *Set) takeBackReleased(ctx context.Context) {
-	for failing := (time.Time{}); ; {
-		var record catalog.Database
+	for failing, warned := (time.Time{}), (time.Time{}); ; {
+		var due []catalog.Database
 		err := s.mu.Await(ctx, func() bool {
-			i := slices.IndexFunc(s.records, func(d catalog.Database) bool { return d.Released && s.releases[d.ID] == nil })
-			if i >= 0 {
-				record = s.records[i]
-			}
-			return i >= 0
+			due = slices.DeleteFunc(slices.Clone(s.records), func(d catalog.Database) bool { return !s.isDueBack(d) })
+			return len(due) > 0
 		})
 		if err != nil {
 			return
 		}
-		done, err := s.takeBack(ctx, record)
+		var pause time.Duration
+		var failures []error
+		for _, record := range due {
+			s.mu.Lock()
+			still := slices.ContainsFunc(s.records, func(d catalog.Database) bool { return d.ID == record.ID && d.Name == record.Name && s.isDueBack(d) })
+			s.mu.Unlock()
+			if !still {
+				continue
+			}
+			done, err := s.takeBack(ctx, record)
+			if err != nil {
+				failures = append(failures, fmt.Errorf("%s: %w", record.Name, err))
+			}
+			if !done || err != nil {
+				pause = takeBackRetry
+			}
+		}
 		switch {
-		case err == nil:
+		case failures == nil:
 			failing = time.Time{}
 		case failing.IsZero():
 			failing = time.Now()
 		case time.Since(failing) > takeBackWithin:
-			s.fail(err)
+			if pause = takeBackRetryMax; time.Since(warned) > takeBackWithin {
+				warned = time.Now()
+				s.cfg.Logger.Error("cannot connect to a database again after a command on it, retrying: it takes no clients meanwhile", "err", errors.Join(failures...))
+			}
 		}
-		if !done && tick.Sleep(ctx, takeBackRetry) != nil {
+		if pause > 0 && tick.Sleep(ctx, pause) != nil {
 			return
 		}
 	}
 }
+
+// isDueBack needs the monitor held.
+func (s *Set) isDueBack(d catalog.Database) bool { return d.Released && s.releases[d.ID] == nil }
 
 // takeBack reports false if the log has yet to get what became of the database.
 func (s *Set) takeBack(ctx context.Context, record catalog.Database) (done bool, err error) {
@@ -326,6 +353,9 @@ func (s *Set) takeBack(ctx context.Context, record catalog.Database) (done bool,
 		return false, err
 	}
 	if held, err := s.endHolders(ctx, first, record); held || census.WithOID(record.OID).Locked || err != nil {
+		return false, err
+	}
+	if err := pgserver.FreeSlot(ctx, first, record.Slot(s.instance)); err != nil { // connect would keep the other databases waiting
 		return false, err
 	}
 	d, err := s.connect(ctx, record, returned)
