@@ -146,7 +146,7 @@ func (b *backend) ShardStatus(ctx context.Context, name string, all bool) (admin
 }
 
 // Transfer implements admin.Backend.
-func (b *backend) Transfer(ctx context.Context, to string, force bool) (admin.Pause, error) {
+func (b *backend) Transfer(ctx context.Context, to string, how admin.TransferOptions) (admin.Pause, error) {
 	if _, ok := cluster.Configured(b.cfg, to); !ok {
 		return admin.Pause{}, fmt.Errorf("%w: %q", admin.ErrUnknownRegion, to)
 	}
@@ -154,7 +154,7 @@ func (b *backend) Transfer(ctx context.Context, to string, force bool) (admin.Pa
 	if s == nil {
 		return admin.Pause{}, fmt.Errorf("%w: %s", admin.ErrNoLeader, note)
 	}
-	return s.main.Transfers().AskTransfer(ctx, to, force)
+	return s.main.Transfers().AskTransfer(ctx, to, how)
 }
 
 // ApplyMembers implements admin.Backend.

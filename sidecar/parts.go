@@ -146,7 +146,7 @@ func (p *parts) RegionStatus() admin.RegionStatus { return p.main.RegionStatus()
 
 // Transfer implements cluster.Serving.
 func (p *parts) Transfer(ctx context.Context, to, why string, force bool) (admin.Pause, error) {
-	return p.main.Transfers().Transfer(ctx, to, why, force)
+	return p.main.Transfers().Transfer(ctx, to, why, admin.TransferOptions{Force: force})
 }
 
 // LowestBase implements cluster.Serving.

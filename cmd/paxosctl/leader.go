@@ -77,10 +77,13 @@ func leaderTransferCommand(a *addressing) *cobra.Command {
 		Long: `Transfer leadership to a region and wait until it takes writes. No acknowledged commit
 is lost.
 
-The command waits for long transactions while other clients continue to write. Shortly
-before --timeout it gives up, changes nothing, and names them. With --force it ends the
-transactions that are still open after a few seconds, and says how many that were. A
-transaction that has written nothing and stays idle for 30 s is ended without --force.
+The command first looks for a gap between long transactions, while other clients
+continue to write. If there is none, and no open transaction is older than --max-pause,
+the gateways hold all new transactions once, for that long at most. If the pause runs
+out, or shortly before --timeout, the command gives up, changes nothing, and names the
+open transactions. A transaction that has written nothing and stays idle for 30 s is
+ended. With --force, all that are still open after one second are ended, except those
+in COMMIT, and the command says how many that were.
 
 The command prints how long writes paused, from when the old leader began to refuse
 them until the new one took them, and how much of that was spent on finishing
@@ -96,6 +99,7 @@ trips between regions, and some work in the databases.`,
 	timeout := cmd.Flags().Duration("timeout", time.Minute, "how long to wait")
 	addReasonFlag(cmd)
 	force := cmd.Flags().Bool("force", false, "end long transactions instead of waiting for them")
+	pauseMax := addMaxPauseFlag(cmd)
 	shard := cmd.Flags().String("shard", "", "`name` of the shard, if it is not main")
 	output := addOutputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -108,7 +112,10 @@ trips between regions, and some work in the databases.`,
 		if *to == "" {
 			return coded(exitUsage, "which region becomes the leader? Name it, as in: leader transfer r2")
 		}
-		view, err := transfer(cmd, a, *shard, *to, *timeout, *force)
+		if *pauseMax < 0 {
+			return errNegativePause()
+		}
+		view, err := transfer(cmd, a, *shard, *to, *timeout, admin.TransferOptions{Force: *force, PauseMax: *pauseMax})
 		if err != nil {
 			return err
 		}
@@ -130,6 +137,14 @@ trips between regions, and some work in the databases.`,
 		return err
 	}
 	return cmd
+}
+
+func addMaxPauseFlag(cmd *cobra.Command) *time.Duration {
+	return cmd.Flags().Duration("max-pause", admin.PauseMaxDefault, "how long new transactions may wait for the open ones; 0: only look for a gap")
+}
+
+func errNegativePause() error {
+	return coded(exitUsage, "--max-pause is negative: give a time such as 10s, or 0 for no pause")
 }
 
 // movingFor is how long no region may be known to lead while another transfer is under way.
@@ -164,7 +179,7 @@ func whenReady[T any](ctx context.Context, request func() (T, error)) (T, error)
 
 // transfer asks the leader itself if its address is known, because it can measure best
 // how long writes paused.
-func transfer(cmd *cobra.Command, a *addressing, shard, to string, timeout time.Duration, force bool) (admin.TransferView, error) {
+func transfer(cmd *cobra.Command, a *addressing, shard, to string, timeout time.Duration, how admin.TransferOptions) (admin.TransferView, error) {
 	v, err := a.view(cmd, leaderKnown)
 	for begun := time.Now(); err == nil && v.Leader == "" && time.Since(begun) < min(timeout, movingFor); v, err = a.view(cmd, leaderKnown) {
 		time.Sleep(movingFor / 10)
@@ -194,10 +209,10 @@ func transfer(cmd *cobra.Command, a *addressing, shard, to string, timeout time.
 	ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
 	defer cancel()
 	if shard != "" && shard != "main" {
-		return transferShard(ctx, conn, shard, to, force)
+		return transferShard(ctx, conn, shard, to, how)
 	}
 	r, err := whenReady(ctx, func() (*adminpb.TransferResponse, error) {
-		return adminpb.NewAdminClient(conn).Transfer(ctx, &adminpb.TransferRequest{To: to, Force: force})
+		return adminpb.NewAdminClient(conn).Transfer(ctx, &adminpb.TransferRequest{To: to, Force: how.Force, MaxPauseNs: new(int64(how.PauseMax))})
 	})
 	if err != nil {
 		if err = fromRPC("transfer leadership to "+to, err); admin.ReasonOf(err).GetState() != "" { // starting, seeding and so on

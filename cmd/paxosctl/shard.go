@@ -190,7 +190,7 @@ func askPlace(cmd *cobra.Command, a *addressing, timeout time.Duration, r *admin
 	return reply, nil
 }
 
-func transferShard(ctx context.Context, conn *grpc.ClientConn, shard, to string, force bool) (admin.TransferView, error) {
+func transferShard(ctx context.Context, conn *grpc.ClientConn, shard, to string, how admin.TransferOptions) (admin.TransferView, error) {
 	client := adminpb.NewShardsClient(conn)
 	view := admin.TransferView{To: to}
 	before, err := client.List(ctx, &adminpb.ShardListRequest{})
@@ -203,7 +203,7 @@ func transferShard(ctx context.Context, conn *grpc.ClientConn, shard, to string,
 		}
 	}
 	r, err := whenReady(ctx, func() (*adminpb.ShardTransferResponse, error) {
-		return client.Transfer(ctx, &adminpb.ShardTransferRequest{Name: shard, To: to, Force: force})
+		return client.Transfer(ctx, &adminpb.ShardTransferRequest{Name: shard, To: to, Force: how.Force, MaxPauseNs: new(int64(how.PauseMax))})
 	})
 	if err != nil {
 		return view, fromRPC("transfer shard "+shard+" to "+to, err)

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"google.golang.org/grpc/status"
 
 	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/status/admin"
 )
 
 // Duties implements sidecarpb.RecordsServer, from any region.
@@ -54,6 +56,31 @@ func (r *Records) Duties(ctx context.Context, req *sidecarpb.DutiesRequest) (*si
 // Duties implements sidecarpb.RecordsServer.
 func (s *RecordService) Duties(ctx context.Context, req *sidecarpb.DutiesRequest) (*sidecarpb.DutiesReply, error) {
 	return callRecords(ctx, s, req, (*Records).Duties)
+}
+
+// HandOver implements sidecarpb.RecordsServer, from any region.
+func (r *Records) HandOver(ctx context.Context, req *sidecarpb.HandOverRequest) (*sidecarpb.HandOverReply, error) {
+	c := r.members
+	if err := c.checkCluster(req.ClusterId); err != nil {
+		return nil, err
+	}
+	if req.Name != c.cfg.Region && req.ClusterId == 0 {
+		client, err := r.client(req.Name)
+		if err != nil {
+			return nil, err
+		}
+		return client.HandOver(ctx, &sidecarpb.HandOverRequest{ClusterId: c.clusterID, Name: req.Name, MaxPauseNs: req.MaxPauseNs})
+	}
+	if req.Name != c.cfg.Region || !c.cfg.Record().Drained(req.Name) {
+		return &sidecarpb.HandOverReply{}, nil // it has not learned that yet
+	}
+	reply, err := c.shards.HandOverDrained(ctx, time.Duration(req.MaxPauseNs))
+	return reply, admin.Refusal(err)
+}
+
+// HandOver implements sidecarpb.RecordsServer.
+func (s *RecordService) HandOver(ctx context.Context, req *sidecarpb.HandOverRequest) (*sidecarpb.HandOverReply, error) {
+	return callRecords(ctx, s, req, (*Records).HandOver)
 }
 
 // checkDrained refuses a record under which commits would wait for a region that may be switched off.

@@ -11,6 +11,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/runner"
+	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/host/config"
 	"quorate/tick"
 )
@@ -29,6 +30,8 @@ type ShardGroup struct {
 // has yet to start, if there is one.
 type Shards interface {
 	Groups() (running []ShardGroup, pending string)
+	// HandOverDrained is sidecarpb.RecordsServer's HandOver for this region.
+	HandOverDrained(ctx context.Context, pauseMax time.Duration) (*sidecarpb.HandOverReply, error)
 }
 
 // MainLeader is the leadership of main.

@@ -31,7 +31,7 @@ func (s *session) advise(b *routing.Backend, n routing.Notice) {
 		return
 	}
 	if n.Step == routing.StepPark {
-		s.flow.Park()
+		s.park()
 	}
 	if n.Step == routing.StepFreeze {
 		s.flow.Freeze()

@@ -2,8 +2,15 @@ package gateway
 
 import "time"
 
-// parkedMax bounds how long a client waits after its long transaction, for those of others.
+// parkedMax bounds how long a client waits for the long transactions of others, after the leader's last notice.
 const parkedMax = 10 * time.Second
+
+// park keeps the client from beginning another transaction. The caller holds mu.
+func (s *session) park() {
+	if s.flow.Park(); s.transit.parked != nil {
+		s.transit.parked.Reset(parkedMax)
+	}
+}
 
 // boundParking lets a parked client continue after a limited time. The caller holds mu.
 func (s *session) boundParking() {

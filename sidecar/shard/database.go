@@ -7,9 +7,9 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/paxosgroup"
-	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/sequence"
+	"quorate/sidecar/postgres/clients"
 )
 
 // Database is the region's database as its shards see it. The caller of each method holds the
@@ -71,9 +71,10 @@ type Clients interface {
 	// since when the first does; zero if there are none. release says whether this region
 	// takes their writes afterwards.
 	Hold(ctx context.Context, shard, to string) (since time.Time, release func(stays bool))
-	// Drain is Hold that ends no transaction: it waits for those that list returns, while other clients
-	// continue. At the time until it gives up, and names them.
-	Drain(ctx context.Context, shard, to string, until time.Time, list func(context.Context, []uint32) ([]catalog.OpenTransaction, error)) (since time.Time, release func(stays bool), err error)
+	// Drain is Hold that ends no transaction: it waits for them as w says. If it gives up, it names them.
+	Drain(ctx context.Context, shard, to string, w *clients.Wait) (since time.Time, release func(stays bool), err error)
+	// Force is Hold that does not wait for the transactions which are still open after the time grace.
+	Force(ctx context.Context, shard, to string, list clients.ListOpen, grace time.Duration) (since time.Time, release func(stays bool))
 	// Overdue lists the server processes of the clients for which Hold has not waited.
 	Overdue(shard string) []uint32
 	// DrainEarlyCommits returns when no transaction can read an early commit here that may still be lost.

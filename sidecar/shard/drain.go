@@ -5,10 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"quorate/paxosgroup"
+	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/cluster/succession"
+	"quorate/sidecar/status/admin"
 )
 
 const (
@@ -39,13 +44,15 @@ func (tr *Transfers) handOverWhileDrained(ctx context.Context) error {
 		leads := tr.shard.group.Status().Role == paxosgroup.Leader
 		if elected == nil {
 			cause = succession.Drain
+			tr.drained.Store(nil)
 		} else if !leads {
 			cause = succession.StandIn
 		}
+		tr.standsIn.Store(cause == succession.StandIn)
 		if elected == nil || !leads {
 			wait = drainWaitMin
 			tr.drainFailure.Store(nil)
-		} else if err := tr.handOverGently(ctx, cause); err != nil && ctx.Err() == nil {
+		} else if err := tr.attemptDrain(ctx); err != nil && ctx.Err() == nil {
 			tr.shard.log.Warn("drained region cannot hand over, retrying", "retry_in", wait, "err", err)
 			tr.drainFailure.Store(&err)
 			elected, again, wait = nil, time.After(wait), min(2*wait, drainWaitMax)
@@ -61,18 +68,33 @@ func (tr *Transfers) handOverWhileDrained(ctx context.Context) error {
 	}
 }
 
-// handOverGently makes a planned transfer to the first successor that takes it.
-func (tr *Transfers) handOverGently(ctx context.Context, cause succession.Cause) error {
+// attemptDrain is one attempt that the region makes by itself. It only looks for a gap.
+func (tr *Transfers) attemptDrain(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, drainAttempt)
 	defer cancel()
+	tr.shard.mu.Update(func() { tr.draining = true })
+	defer tr.shard.mu.Update(func() { tr.draining = false })
+	return tr.handOverGently(ctx, admin.TransferOptions{})
+}
+
+// handOverGently makes a planned transfer to the first successor that takes it.
+func (tr *Transfers) handOverGently(ctx context.Context, how admin.TransferOptions) error {
+	cause := succession.Drain
+	if tr.standsIn.Load() {
+		cause = succession.StandIn
+	}
 	d := tr.decide(cause, tr.shard.group.Status().Membership)
 	var errs []error
 	for _, region := range d.Successors {
 		if tr.shard.group.Status().Role != paxosgroup.Leader || !tr.shard.cfg.Record().Drained(tr.shard.cfg.Region) {
 			return nil
 		}
-		_, err := tr.Transfer(ctx, region.Name, drainedReason, false)
-		if errs = append(errs, err); err == nil || ctx.Err() != nil {
+		pause, err := tr.Transfer(ctx, region.Name, drainedReason, how)
+		if err == nil {
+			tr.drained.Store(&sidecarpb.HandOverReply_Shard{Name: tr.shard.name, To: region.Name, PauseNs: int64(pause.Total)})
+		}
+		_, paused := errors.AsType[pausedError](err)
+		if errs = append(errs, err); err == nil || paused || ctx.Err() != nil {
 			return err
 		}
 	}
@@ -82,11 +104,52 @@ func (tr *Transfers) handOverGently(ctx context.Context, cause succession.Cause)
 	return cmp.Or(errors.Join(errs...), errors.New("no other voter has a database"))
 }
 
+// HandOverDrained is an operator's attempt to hand over all shards that this drained region leads. It may hold new
+// transactions once, and fails only if that was in vain. StillLed tells of other obstacles.
+func (set *Set) HandOverDrained(ctx context.Context, pauseMax time.Duration) (*sidecarpb.HandOverReply, error) {
+	var g errgroup.Group
+	for _, s := range set.All() {
+		if !s.leadsWrites() {
+			continue
+		}
+		g.Go(func() error {
+			err := s.transfers.handOverGently(ctx, admin.TransferOptions{PauseMax: pauseMax})
+			if err == nil || !s.leadsWrites() {
+				return nil
+			}
+			s.transfers.drainFailure.Store(&err)
+			if _, paused := errors.AsType[pausedError](err); !paused {
+				return nil
+			}
+			return fmt.Errorf("%w, because shard %s stays here after a pause: %s", admin.ErrNotTransferred, s.name,
+				strings.TrimPrefix(err.Error(), admin.ErrNotTransferred.Error()+", because "))
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return nil, err
+	}
+	reply := &sidecarpb.HandOverReply{Done: len(set.StillLed()) == 0}
+	for _, s := range set.All() {
+		if reply.Done { // the region's own attempt may still wait for its successor to take writes
+			_ = set.mu.Await(ctx, func() bool { return !s.transfers.draining })
+		}
+		if handed := s.transfers.drained.Swap(nil); handed != nil {
+			reply.Shards = append(reply.Shards, handed)
+		}
+	}
+	return reply, nil
+}
+
+// leadsWrites reports whether the shard's writes would pause if this region were switched off now.
+func (s *Shard) leadsWrites() bool {
+	now := s.Snapshot()
+	return now.Writable || now.Apart && s.group.Status().Role == paxosgroup.Leader
+}
+
 // StillLed lists, in words, the shards whose writes would pause if this region were switched off now.
 func (set *Set) StillLed() (led []string) {
 	for _, s := range set.All() {
-		now := s.Snapshot()
-		if !now.Writable && (!now.Apart || s.group.Status().Role != paxosgroup.Leader) {
+		if !s.leadsWrites() {
 			continue
 		}
 		text := "it leads shard " + s.name

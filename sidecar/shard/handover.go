@@ -12,6 +12,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
+	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/sidecar/status/admin"
 )
 
@@ -50,8 +51,8 @@ func (e *keptError) Unwrap() []error { return []error{admin.ErrNotTransferred, e
 
 // handOver performs a planned transfer: writes stop, commits in flight become
 // effective, then the other region opens its term. If that takes too long, this region takes
-// writes again.
-func (se *Session) handOver(ctx context.Context, to paxosgroup.ReplicaID, why paxosgroup.Reason, force bool) (handedOver, error) {
+// writes again. Unless ends is zero, the transactions that are still open at that time are ended.
+func (se *Session) handOver(ctx context.Context, to paxosgroup.ReplicaID, why paxosgroup.Reason, ends time.Time) (handedOver, error) {
 	var h handedOver
 	se.mu.Lock()
 	ballot := se.role.proposing
@@ -92,9 +93,9 @@ func (se *Session) handOver(ctx context.Context, to paxosgroup.ReplicaID, why pa
 	}
 	h.begun = time.Now()
 	until := h.begun.Add(closedMax)
-	patience := catalog.Patience{Ends: until, Until: until} // ends no transaction
-	if force {
-		patience.Ends = h.begun.Add(handOverWait)
+	patience := catalog.Patience{Ends: ends, Until: until}
+	if !ends.IsZero() {
+		patience.Connect = func(ctx context.Context) (*pgx.Conn, error) { return se.Server().Connect(ctx, purpose.Transfer) }
 	}
 	if why == ShuttingDown { // there is no other chance
 		until = h.begun.Add(DrainWithin)
@@ -105,6 +106,9 @@ func (se *Session) handOver(ctx context.Context, to paxosgroup.ReplicaID, why pa
 		return reopen(err)
 	}
 	se.mu.Update(se.shard.fenceYielded)
+	if !ends.IsZero() && time.Until(until) < closedMax/2 { // transactions may have been ended, and not for nothing
+		until = time.Now().Add(closedMax / 2)
+	}
 	if err := se.drainUntil(ctx, until); err != nil {
 		return reopen(err)
 	}

@@ -20,6 +20,7 @@ import (
 	"quorate/sidecar/cluster/succession"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/fanout"
+	"quorate/tick"
 )
 
 const (
@@ -45,9 +46,15 @@ const comingWithin = 2 * time.Second
 // Transfers moves one shard's leadership away from this region: on request, to the preferred region, and when this
 // region is drained, shuts down or has a full disk.
 type Transfers struct {
-	shard        *Shard
-	drainFailure atomic.Pointer[error] // of the last attempt to hand over because the region is drained
-	withdrawals  int                   // slow promotions that were given up since one was completed; only RunRoles uses it
+	shard       *Shard
+	turns       turns
+	withdrawals int // slow promotions that were given up since one was completed; only RunRoles uses it
+
+	// These concern a drain.
+	standsIn     atomic.Bool                                   // the region was drained already when it took over
+	draining     bool                                          // attemptDrain runs; the monitor guards it
+	drainFailure atomic.Pointer[error]                         // of the last attempt to hand over
+	drained      atomic.Pointer[sidecarpb.HandOverReply_Shard] // the hand-over, until it is reported
 }
 
 // Leader is Shard.Leader, for those who decide whether to step aside.
@@ -56,16 +63,16 @@ func (tr *Transfers) Leader() string { return tr.shard.Leader() }
 // Transfer transfers leadership to a region, waits until that
 // takes writes, and returns how long no region did. The new leader reports since when
 // it takes writes; the answer is assumed to take half of the round trip. All regions log
-// why. It waits for open transactions until shortly before ctx ends, unless force has it end them.
-func (tr *Transfers) Transfer(ctx context.Context, to, why string, force bool) (admin.Pause, error) {
+// why. It waits for open transactions until shortly before ctx ends, unless how says otherwise.
+func (tr *Transfers) Transfer(ctx context.Context, to, why string, how admin.TransferOptions) (admin.Pause, error) {
 	if tr.shard.cfg.Record().Drained(to) {
 		return admin.Pause{}, &admin.CannotLeadError{Region: to, Reason: "it is drained: run paxosctl member undrain " + to + " first"}
 	}
-	open := newOpenTransactions(ctx, tr.shard, force)
+	open := newOpenTransactions(ctx, tr.shard, how)
 	defer open.close()
-	h, err := tr.handLeadership(ctx, to, paxosgroup.Reason(why), nearWithin, open)
-	for open.worthRetrying(err) {
-		h, err = tr.handLeadership(ctx, to, paxosgroup.Reason(why), nearWithin, open)
+	h, err := tr.handInTurn(ctx, to, paxosgroup.Reason(why), open, how != admin.TransferOptions{})
+	if err != nil && open.wait.Paused {
+		err = pausedError{err}
 	}
 	if err != nil {
 		return admin.Pause{}, err
@@ -96,9 +103,34 @@ func (tr *Transfers) Transfer(ctx context.Context, to, why string, force bool) (
 	}
 }
 
-// handLeadership transfers leadership to a region, which may still have to open its
-// database for writes. near is how long that may take to get near before writes stop.
-func (tr *Transfers) handLeadership(ctx context.Context, to string, why paxosgroup.Reason, near time.Duration, open *openTransactions) (handedOver, error) {
+// pausedError is the failure of a transfer that has held new transactions. To repeat it would hold them again.
+type pausedError struct{ error }
+
+func (e pausedError) Unwrap() error { return e.error }
+
+// handInTurn is handLeadership for a planned transfer. It starts over if another one goes first, or a transaction slips in.
+func (tr *Transfers) handInTurn(ctx context.Context, to string, why paxosgroup.Reason, open *openTransactions, urgent bool) (handedOver, error) {
+	for ; ; urgent = false {
+		turn, done, err := tr.turns.take(ctx, urgent)
+		if err != nil {
+			return handedOver{}, fmt.Errorf("%w, because another transfer of shard %s has not ended", admin.ErrNotTransferred, tr.shard.name)
+		}
+		h, err := tr.handLeadership(ctx, turn, to, why, nearWithin, open)
+		overtaken := errors.Is(context.Cause(turn), errOvertaken)
+		done()
+		switch slipped := open.slippedIn(err); {
+		case err != nil && (overtaken || slipped) && open.mayRetry():
+		case slipped:
+			return h, open.named(ctx, err)
+		default:
+			return h, err
+		}
+	}
+}
+
+// handLeadership transfers leadership to a region, which may still have to open its database for writes. near is how long
+// that may take to get near before writes stop. The end of turn interrupts only the waits that precede the hand-over.
+func (tr *Transfers) handLeadership(ctx, turn context.Context, to string, why paxosgroup.Reason, near time.Duration, open *openTransactions) (handedOver, error) {
 	st := tr.shard.group.Status()
 	if st.Role != paxosgroup.Leader {
 		return handedOver{}, &admin.NotLeaderError{Leader: tr.shard.Leader()}
@@ -107,8 +139,10 @@ func (tr *Transfers) handLeadership(ctx context.Context, to string, why paxosgro
 		return handedOver{}, &admin.CannotLeadError{Region: to, Reason: "it has no voter with a database"}
 	}
 	var answer admin.RegionStatus
-	reason := awaitNear(ctx, func() admin.RegionStatus {
-		answer = tr.shard.others.Ask(ctx, to, tr.shard.set.clusterID)
+	reason := awaitNear(turn, func() admin.RegionStatus {
+		answer = askWhileHeard(turn, min(near, lateWithin), func() bool { return tr.hears(to) }, func() admin.RegionStatus {
+			return tr.shard.others.Ask(turn, to, tr.shard.set.clusterID)
+		})
 		return answer
 	}, near)
 	if reason = cmp.Or(reason, voteless(answer, tr.shard.group.Status().Membership)); reason != "" {
@@ -117,22 +151,46 @@ func (tr *Transfers) handLeadership(ctx context.Context, to string, why paxosgro
 	latest := keepAsking(ctx, func(ctx context.Context) fanout.Answers[admin.RegionStatus] {
 		return tr.shard.others.AskEach(ctx, []string{to}, tr.shard.set.clusterID)
 	})
-	since, release, err := open.holdClients(ctx, to)
+	since, ends, release, err := open.holdClients(turn, to)
 	if err != nil {
 		latest()
 		return handedOver{}, err
 	}
 	if last := latest(); last != nil {
-		answer = last.Again(ctx).All[0].Value
+		if again := last.Again(ctx).All[0].Value; again.Reachable || near == 0 || !tr.hears(to) { // clients do not wait for an answer that is only late
+			answer = again
+		}
 		if reason := cmp.Or(unfit(answer, near), voteless(answer, tr.shard.group.Status().Membership)); reason != "" {
 			release(true)
 			return handedOver{}, tr.cannotLead(answer, reason)
 		}
 	}
-	h, err := tr.askHandOver(ctx, answer.ReplicaID, why, open.force)
+	h, err := tr.askHandOver(ctx, answer.ReplicaID, why, ends)
 	release(tr.leadsOn(ctx))
 	h.begun = Paused(h.begun, since)
 	return h, err
+}
+
+// lateWithin is how long a planned transfer keeps asking a region whose answers are late, as on a busy machine.
+const lateWithin = 10 * time.Second
+
+// hears reports whether a region's replica takes part in the group.
+func (tr *Transfers) hears(region string) bool {
+	s := tr.shard
+	st := s.group.Status()
+	return slices.ContainsFunc(answering(st.Peers, s.set.now(), s.group.LeaseDuration()), func(p paxosgroup.PeerStatus) bool {
+		m, _ := st.Membership.Member(p.ID)
+		return m.Region == region
+	})
+}
+
+// askWhileHeard repeats a question to which a region has not answered, while its replica is heard.
+func askWhileHeard(ctx context.Context, within time.Duration, heard func() bool, ask func() admin.RegionStatus) admin.RegionStatus {
+	for begun := time.Now(); ; {
+		if r := ask(); r.Reachable || time.Since(begun) >= within || !heard() || tick.Sleep(ctx, nearEvery) != nil {
+			return r
+		}
+	}
 }
 
 // voteless says why the sidecar that has answered cannot be elected; "" if it can. A region that has lost its disk
@@ -245,10 +303,10 @@ func unready(r admin.RegionStatus) string {
 }
 
 // askHandOver has the session with PostgreSQL hand leadership over.
-func (tr *Transfers) askHandOver(ctx context.Context, target paxosgroup.ReplicaID, why paxosgroup.Reason, force bool) (handedOver, error) {
+func (tr *Transfers) askHandOver(ctx context.Context, target paxosgroup.ReplicaID, why paxosgroup.Reason, ends time.Time) (handedOver, error) {
 	var h handedOver
 	err := tr.shard.askLeader(ctx, func(ctx context.Context, se *Session) (err error) {
-		h, err = se.handOver(ctx, target, why, force)
+		h, err = se.handOver(ctx, target, why, ends)
 		return err
 	})
 	return h, err
@@ -297,7 +355,7 @@ func (tr *Transfers) transferToAny(ctx context.Context, cause succession.Cause, 
 		if ctx.Err() != nil {
 			return false
 		}
-		_, err := tr.handLeadership(ctx, region.Name, why, 0, &openTransactions{shard: tr.shard, force: true})
+		_, err := tr.handLeadership(ctx, ctx, region.Name, why, 0, &openTransactions{shard: tr.shard, force: true})
 		if err == nil {
 			return true
 		}
@@ -322,7 +380,7 @@ func (tr *Transfers) StepAside(ctx context.Context, among paxosgroup.Membership,
 		if !tr.shard.Snapshot().Writable || gently.Err() != nil {
 			break
 		}
-		_, err := tr.Transfer(gently, region.Name, string(why), false)
+		_, err := tr.Transfer(gently, region.Name, string(why), admin.TransferOptions{})
 		if err == nil || tr.shard.group.Status().Role != paxosgroup.Leader {
 			return true
 		}
@@ -334,16 +392,17 @@ func (tr *Transfers) StepAside(ctx context.Context, among paxosgroup.Membership,
 // Leadership may have moved a moment before a transfer is asked for, or be moving, and this
 // region not know where to.
 const (
-	movedTries = 10
-	movedEvery = 200 * time.Millisecond
+	noLeaderTries = 10
+	movedTries    = 50 // a region that has just taken over cannot hand over before its database is open
+	movedEvery    = 200 * time.Millisecond
 )
 
 // AskTransfer asks the leader's sidecar, which may be this one, to transfer leadership
 // to a region.
-func (tr *Transfers) AskTransfer(ctx context.Context, to string, force bool) (admin.Pause, error) {
+func (tr *Transfers) AskTransfer(ctx context.Context, to string, how admin.TransferOptions) (admin.Pause, error) {
 	for try := 1; ; try++ {
-		pause, err := tr.askTransferOnce(ctx, to, force)
-		if _, moved := errors.AsType[*admin.NotLeaderError](err); !moved && !errors.Is(err, admin.ErrNoLeader) || try == movedTries {
+		pause, err := tr.askTransferOnce(ctx, to, how)
+		if _, moved := errors.AsType[*admin.NotLeaderError](err); !(moved && try < movedTries || errors.Is(err, admin.ErrNoLeader) && try < noLeaderTries) {
 			return pause, err
 		}
 		select {
@@ -359,20 +418,16 @@ func (s *Shard) ToLeader() (region string, conn *grpc.ClientConn, err error) {
 	return s.others.ToLeader(s.group.Status())
 }
 
-func (tr *Transfers) askTransferOnce(ctx context.Context, to string, force bool) (admin.Pause, error) {
+func (tr *Transfers) askTransferOnce(ctx context.Context, to string, how admin.TransferOptions) (admin.Pause, error) {
 	leader, conn, err := tr.shard.ToLeader()
 	switch {
 	case err != nil || leader == to:
 		return admin.Pause{}, err
 	case conn == nil:
-		return tr.Transfer(ctx, to, requested(ctx, tr.shard.cfg.Region), force)
+		return tr.Transfer(ctx, to, requested(ctx, tr.shard.cfg.Region), how)
 	}
-	var r *sidecarpb.TransferReply
-	if tr.shard.IsMain() {
-		r, err = sidecarpb.NewClusterClient(conn).Transfer(ctx, &sidecarpb.TransferRequest{ClusterId: tr.shard.set.clusterID, To: to, Reason: requested(ctx, tr.shard.cfg.Region), Force: force})
-	} else {
-		r, err = sidecarpb.NewShardsClient(conn).Transfer(ctx, &sidecarpb.ShardTransferRequest{ClusterId: tr.shard.set.clusterID, Shard: tr.shard.name, To: to, Reason: requested(ctx, tr.shard.cfg.Region), Force: force})
-	}
+	r, err := sidecarpb.NewShardsClient(conn).Transfer(ctx, &sidecarpb.ShardTransferRequest{ClusterId: tr.shard.set.clusterID, Shard: tr.shard.name, To: to,
+		Reason: requested(ctx, tr.shard.cfg.Region), Force: how.Force, MaxPauseNs: int64(how.PauseMax)})
 	if err != nil {
 		return admin.Pause{}, refusedTransfer(to, err)
 	}

@@ -194,3 +194,26 @@ func TestWipedRegionCannotLeadBeforeItsVote(t *testing.T) {
 		}
 	}
 }
+
+func TestALateAnswerIsNoRefusal(t *testing.T) {
+	for name, tc := range map[string]struct {
+		answersAfter, within time.Duration
+		heard, want          bool
+	}{
+		"it is late":              {5 * time.Second, lateWithin, true, true},
+		"it never answers":        {time.Hour, lateWithin, true, false},
+		"its replica is silent":   {5 * time.Second, lateWithin, false, false},
+		"the leader has to leave": {5 * time.Second, 0, true, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			begun := time.Now()
+			r := askWhileHeard(t.Context(), tc.within, func() bool { return tc.heard }, func() admin.RegionStatus {
+				time.Sleep(time.Second)
+				return admin.RegionStatus{Reachable: time.Since(begun) >= tc.answersAfter}
+			})
+			if r.Reachable != tc.want {
+				t.Errorf("%s: reachable: %v", name, r.Reachable)
+			}
+		})
+	}
+}

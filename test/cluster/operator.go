@@ -58,6 +58,7 @@ func (c *Cluster) AwaitAccepted(args ...string) {
 }
 
 // HandOver waits until a region is ready to lead, transfers leadership to it, and returns the output of paxosctl.
+// A refusal fails the test.
 func (c *Cluster) HandOver(to string, flags ...string) string {
 	c.t.Helper()
 	return c.HandOverShard(admin.MainShard, to, flags...)
@@ -71,8 +72,13 @@ func (c *Cluster) HandOverShard(shard, to string, flags ...string) string {
 		args = append(args, "--shard", shard)
 	}
 	var before int
-	precondition := func() { c.t.Helper(); before = c.handBacks(); c.awaitSuccessor(shard, to) }
-	out := c.once(precondition, args)
+	transfer := func() string {
+		c.t.Helper()
+		before = c.handBacks()
+		c.awaitSuccessor(shard, to)
+		return c.ctl(args...)
+	}
+	out := transfer()
 	// The command does not wait for a region that was elected just before it.
 	c.Eventually(time.Minute, to+" takes the writes of "+shard, func(ctx context.Context) error {
 		leader, err := c.views(ctx, shard).ofLeader()
@@ -82,7 +88,7 @@ func (c *Cluster) HandOverShard(shard, to string, flags ...string) string {
 				c.t.Fatalf("%s leads, although paxosctl said: %s", leader.Region, out)
 			}
 			c.t.Logf("repeated, because %s went back to %s meanwhile: %s", shard, leader.Region, out)
-			out = c.once(precondition, args)
+			out = transfer()
 			return errors.New("it has gone back")
 		}
 		return err
@@ -92,7 +98,7 @@ func (c *Cluster) HandOverShard(shard, to string, flags ...string) string {
 
 // answeredLate matches the refusal of a command, before it has changed anything, because a region that runs took
 // longer to answer than the leader waits. Several clusters that share two processors cause that.
-var answeredLate = regexp.MustCompile(`(cannot lead: does not answer: |does not show its region.yaml \()(context deadline exceeded|timed out)|do not answer, or run a version that knows no shards`)
+var answeredLate = regexp.MustCompile(`does not show its region.yaml \((context deadline exceeded|timed out)|do not answer, or run a version that knows no shards`)
 
 // repeatsMax bounds how often a test repeats a command.
 const repeatsMax = 2

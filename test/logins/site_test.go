@@ -301,14 +301,13 @@ func (s *site) awaitProbe(r *region, path string) {
 	eventually.NoError(s.t, patience, path+" of "+r.name, func(ctx context.Context) error { return probe(ctx, r, path) })
 }
 
-// transfer hands leadership over, once the successor is ready. Like cluster.HandOver, it repeats the command only if
-// that was refused because a region answered late.
+// transfer hands leadership over, once the successor is ready.
 func (s *site) transfer(from, to *region) {
 	s.t.Helper()
-	cluster.Once(s.t, func() { s.awaitSuccessor(from, to) }, func() (string, error) {
-		out, err := s.paxosctl(from, "leader", "transfer", "--to", to.name).CombinedOutput()
-		return string(out), err
-	}, nil)
+	s.awaitSuccessor(from, to)
+	if out, err := s.paxosctl(from, "leader", "transfer", "--to", to.name).CombinedOutput(); err != nil {
+		s.t.Fatalf("%v: %s", err, out)
+	}
 	s.awaitProbe(to, "/leader")
 }
 

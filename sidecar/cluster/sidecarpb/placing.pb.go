@@ -315,7 +315,8 @@ type ShardTransferRequest struct {
 	Shard         string                 `protobuf:"bytes,2,opt,name=shard,proto3" json:"shard,omitempty"`
 	To            string                 `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
 	Reason        string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
-	Force         bool                   `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"` // end open transactions instead of waiting for them
+	Force         bool                   `protobuf:"varint,5,opt,name=force,proto3" json:"force,omitempty"`                               // end open transactions instead of waiting for them
+	MaxPauseNs    int64                  `protobuf:"varint,6,opt,name=max_pause_ns,json=maxPauseNs,proto3" json:"max_pause_ns,omitempty"` // for which new transactions may be held, once
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -383,6 +384,13 @@ func (x *ShardTransferRequest) GetForce() bool {
 		return x.Force
 	}
 	return false
+}
+
+func (x *ShardTransferRequest) GetMaxPauseNs() int64 {
+	if x != nil {
+		return x.MaxPauseNs
+	}
+	return 0
 }
 
 type ShardCloseRequest struct {
@@ -660,14 +668,16 @@ const file_placing_proto_rawDesc = "" +
 	"ShardBegin\x12\x16\n" +
 	"\x06record\x18\x01 \x01(\fR\x06record\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\fR\x04base\x122\n" +
-	"\x05state\x18\x03 \x01(\v2\x1c.quorate.sidecar.RegionReplyR\x05state\"\x89\x01\n" +
+	"\x05state\x18\x03 \x01(\v2\x1c.quorate.sidecar.RegionReplyR\x05state\"\xab\x01\n" +
 	"\x14ShardTransferRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\tR\x05shard\x12\x0e\n" +
 	"\x02to\x18\x03 \x01(\tR\x02to\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x14\n" +
-	"\x05force\x18\x05 \x01(\bR\x05force\"H\n" +
+	"\x05force\x18\x05 \x01(\bR\x05force\x12 \n" +
+	"\fmax_pause_ns\x18\x06 \x01(\x03R\n" +
+	"maxPauseNs\"H\n" +
 	"\x11ShardCloseRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x14\n" +

@@ -357,6 +357,118 @@ func (x *DutiesReply) GetDuties() []string {
 	return nil
 }
 
+type HandOverRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     uint64                 `protobuf:"fixed64,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"` // of the region
+	MaxPauseNs    int64                  `protobuf:"varint,3,opt,name=max_pause_ns,json=maxPauseNs,proto3" json:"max_pause_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HandOverRequest) Reset() {
+	*x = HandOverRequest{}
+	mi := &file_record_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HandOverRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HandOverRequest) ProtoMessage() {}
+
+func (x *HandOverRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_record_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HandOverRequest.ProtoReflect.Descriptor instead.
+func (*HandOverRequest) Descriptor() ([]byte, []int) {
+	return file_record_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *HandOverRequest) GetClusterId() uint64 {
+	if x != nil {
+		return x.ClusterId
+	}
+	return 0
+}
+
+func (x *HandOverRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *HandOverRequest) GetMaxPauseNs() int64 {
+	if x != nil {
+		return x.MaxPauseNs
+	}
+	return 0
+}
+
+type HandOverReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shards        []*HandOverReply_Shard `protobuf:"bytes,1,rep,name=shards,proto3" json:"shards,omitempty"` // that the region has handed over since it was drained, and not reported before
+	Done          bool                   `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"`    // it leads none any more
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HandOverReply) Reset() {
+	*x = HandOverReply{}
+	mi := &file_record_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HandOverReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HandOverReply) ProtoMessage() {}
+
+func (x *HandOverReply) ProtoReflect() protoreflect.Message {
+	mi := &file_record_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HandOverReply.ProtoReflect.Descriptor instead.
+func (*HandOverReply) Descriptor() ([]byte, []int) {
+	return file_record_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *HandOverReply) GetShards() []*HandOverReply_Shard {
+	if x != nil {
+		return x.Shards
+	}
+	return nil
+}
+
+func (x *HandOverReply) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
 type RecordChanges struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Changes       []string               `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"` // in words
@@ -366,7 +478,7 @@ type RecordChanges struct {
 
 func (x *RecordChanges) Reset() {
 	*x = RecordChanges{}
-	mi := &file_record_proto_msgTypes[6]
+	mi := &file_record_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -378,7 +490,7 @@ func (x *RecordChanges) String() string {
 func (*RecordChanges) ProtoMessage() {}
 
 func (x *RecordChanges) ProtoReflect() protoreflect.Message {
-	mi := &file_record_proto_msgTypes[6]
+	mi := &file_record_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -391,7 +503,7 @@ func (x *RecordChanges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordChanges.ProtoReflect.Descriptor instead.
 func (*RecordChanges) Descriptor() ([]byte, []int) {
-	return file_record_proto_rawDescGZIP(), []int{6}
+	return file_record_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RecordChanges) GetChanges() []string {
@@ -411,7 +523,7 @@ type EnrollRequest struct {
 
 func (x *EnrollRequest) Reset() {
 	*x = EnrollRequest{}
-	mi := &file_record_proto_msgTypes[7]
+	mi := &file_record_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -423,7 +535,7 @@ func (x *EnrollRequest) String() string {
 func (*EnrollRequest) ProtoMessage() {}
 
 func (x *EnrollRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_record_proto_msgTypes[7]
+	mi := &file_record_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -436,7 +548,7 @@ func (x *EnrollRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrollRequest.ProtoReflect.Descriptor instead.
 func (*EnrollRequest) Descriptor() ([]byte, []int) {
-	return file_record_proto_rawDescGZIP(), []int{7}
+	return file_record_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *EnrollRequest) GetName() string {
@@ -469,7 +581,7 @@ type EnrollReply struct {
 
 func (x *EnrollReply) Reset() {
 	*x = EnrollReply{}
-	mi := &file_record_proto_msgTypes[8]
+	mi := &file_record_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -481,7 +593,7 @@ func (x *EnrollReply) String() string {
 func (*EnrollReply) ProtoMessage() {}
 
 func (x *EnrollReply) ProtoReflect() protoreflect.Message {
-	mi := &file_record_proto_msgTypes[8]
+	mi := &file_record_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -494,7 +606,7 @@ func (x *EnrollReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrollReply.ProtoReflect.Descriptor instead.
 func (*EnrollReply) Descriptor() ([]byte, []int) {
-	return file_record_proto_rawDescGZIP(), []int{8}
+	return file_record_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *EnrollReply) GetCluster() string {
@@ -553,6 +665,66 @@ func (x *EnrollReply) GetIdentLines() []string {
 	return nil
 }
 
+type HandOverReply_Shard struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	To            string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
+	PauseNs       int64                  `protobuf:"varint,3,opt,name=pause_ns,json=pauseNs,proto3" json:"pause_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HandOverReply_Shard) Reset() {
+	*x = HandOverReply_Shard{}
+	mi := &file_record_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HandOverReply_Shard) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HandOverReply_Shard) ProtoMessage() {}
+
+func (x *HandOverReply_Shard) ProtoReflect() protoreflect.Message {
+	mi := &file_record_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HandOverReply_Shard.ProtoReflect.Descriptor instead.
+func (*HandOverReply_Shard) Descriptor() ([]byte, []int) {
+	return file_record_proto_rawDescGZIP(), []int{7, 0}
+}
+
+func (x *HandOverReply_Shard) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *HandOverReply_Shard) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+func (x *HandOverReply_Shard) GetPauseNs() int64 {
+	if x != nil {
+		return x.PauseNs
+	}
+	return 0
+}
+
 var File_record_proto protoreflect.FileDescriptor
 
 const file_record_proto_rawDesc = "" +
@@ -585,7 +757,20 @@ const file_record_proto_rawDesc = "" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"%\n" +
 	"\vDutiesReply\x12\x16\n" +
-	"\x06duties\x18\x01 \x03(\tR\x06duties\")\n" +
+	"\x06duties\x18\x01 \x03(\tR\x06duties\"f\n" +
+	"\x0fHandOverRequest\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
+	"\fmax_pause_ns\x18\x03 \x01(\x03R\n" +
+	"maxPauseNs\"\xa9\x01\n" +
+	"\rHandOverReply\x12<\n" +
+	"\x06shards\x18\x01 \x03(\v2$.quorate.sidecar.HandOverReply.ShardR\x06shards\x12\x12\n" +
+	"\x04done\x18\x02 \x01(\bR\x04done\x1aF\n" +
+	"\x05Shard\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\tR\x02to\x12\x19\n" +
+	"\bpause_ns\x18\x03 \x01(\x03R\apauseNs\")\n" +
 	"\rRecordChanges\x12\x18\n" +
 	"\achanges\x18\x01 \x03(\tR\achanges\"B\n" +
 	"\rEnrollRequest\x12\x12\n" +
@@ -601,12 +786,13 @@ const file_record_proto_rawDesc = "" +
 	"\x0etransaction_id\x18\x06 \x01(\x04R\rtransactionId\x12\x1b\n" +
 	"\thba_lines\x18\a \x03(\tR\bhbaLines\x12\x1f\n" +
 	"\vident_lines\x18\b \x03(\tR\n" +
-	"identLines2\xb9\x02\n" +
+	"identLines2\x87\x03\n" +
 	"\aRecords\x12L\n" +
 	"\x04Read\x12\".quorate.sidecar.ReadRecordRequest\x1a .quorate.sidecar.ReadRecordReply\x12P\n" +
 	"\aPropose\x12%.quorate.sidecar.ProposeRecordRequest\x1a\x1e.quorate.sidecar.RecordChanges\x12F\n" +
 	"\x05Adopt\x12\x1d.quorate.sidecar.AdoptRequest\x1a\x1e.quorate.sidecar.RecordChanges\x12F\n" +
-	"\x06Duties\x12\x1e.quorate.sidecar.DutiesRequest\x1a\x1c.quorate.sidecar.DutiesReply2T\n" +
+	"\x06Duties\x12\x1e.quorate.sidecar.DutiesRequest\x1a\x1c.quorate.sidecar.DutiesReply\x12L\n" +
+	"\bHandOver\x12 .quorate.sidecar.HandOverRequest\x1a\x1e.quorate.sidecar.HandOverReply2T\n" +
 	"\n" +
 	"Enrollment\x12F\n" +
 	"\x06Enroll\x12\x1e.quorate.sidecar.EnrollRequest\x1a\x1c.quorate.sidecar.EnrollReplyB#Z!quorate/sidecar/cluster/sidecarpbb\x06proto3"
@@ -623,7 +809,7 @@ func file_record_proto_rawDescGZIP() []byte {
 	return file_record_proto_rawDescData
 }
 
-var file_record_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_record_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_record_proto_goTypes = []any{
 	(*ReadRecordRequest)(nil),    // 0: quorate.sidecar.ReadRecordRequest
 	(*ReadRecordReply)(nil),      // 1: quorate.sidecar.ReadRecordReply
@@ -631,26 +817,32 @@ var file_record_proto_goTypes = []any{
 	(*AdoptRequest)(nil),         // 3: quorate.sidecar.AdoptRequest
 	(*DutiesRequest)(nil),        // 4: quorate.sidecar.DutiesRequest
 	(*DutiesReply)(nil),          // 5: quorate.sidecar.DutiesReply
-	(*RecordChanges)(nil),        // 6: quorate.sidecar.RecordChanges
-	(*EnrollRequest)(nil),        // 7: quorate.sidecar.EnrollRequest
-	(*EnrollReply)(nil),          // 8: quorate.sidecar.EnrollReply
+	(*HandOverRequest)(nil),      // 6: quorate.sidecar.HandOverRequest
+	(*HandOverReply)(nil),        // 7: quorate.sidecar.HandOverReply
+	(*RecordChanges)(nil),        // 8: quorate.sidecar.RecordChanges
+	(*EnrollRequest)(nil),        // 9: quorate.sidecar.EnrollRequest
+	(*EnrollReply)(nil),          // 10: quorate.sidecar.EnrollReply
+	(*HandOverReply_Shard)(nil),  // 11: quorate.sidecar.HandOverReply.Shard
 }
 var file_record_proto_depIdxs = []int32{
-	0, // 0: quorate.sidecar.Records.Read:input_type -> quorate.sidecar.ReadRecordRequest
-	2, // 1: quorate.sidecar.Records.Propose:input_type -> quorate.sidecar.ProposeRecordRequest
-	3, // 2: quorate.sidecar.Records.Adopt:input_type -> quorate.sidecar.AdoptRequest
-	4, // 3: quorate.sidecar.Records.Duties:input_type -> quorate.sidecar.DutiesRequest
-	7, // 4: quorate.sidecar.Enrollment.Enroll:input_type -> quorate.sidecar.EnrollRequest
-	1, // 5: quorate.sidecar.Records.Read:output_type -> quorate.sidecar.ReadRecordReply
-	6, // 6: quorate.sidecar.Records.Propose:output_type -> quorate.sidecar.RecordChanges
-	6, // 7: quorate.sidecar.Records.Adopt:output_type -> quorate.sidecar.RecordChanges
-	5, // 8: quorate.sidecar.Records.Duties:output_type -> quorate.sidecar.DutiesReply
-	8, // 9: quorate.sidecar.Enrollment.Enroll:output_type -> quorate.sidecar.EnrollReply
-	5, // [5:10] is the sub-list for method output_type
-	0, // [0:5] is the sub-list for method input_type
-	0, // [0:0] is the sub-list for extension type_name
-	0, // [0:0] is the sub-list for extension extendee
-	0, // [0:0] is the sub-list for field type_name
+	11, // 0: quorate.sidecar.HandOverReply.shards:type_name -> quorate.sidecar.HandOverReply.Shard
+	0,  // 1: quorate.sidecar.Records.Read:input_type -> quorate.sidecar.ReadRecordRequest
+	2,  // 2: quorate.sidecar.Records.Propose:input_type -> quorate.sidecar.ProposeRecordRequest
+	3,  // 3: quorate.sidecar.Records.Adopt:input_type -> quorate.sidecar.AdoptRequest
+	4,  // 4: quorate.sidecar.Records.Duties:input_type -> quorate.sidecar.DutiesRequest
+	6,  // 5: quorate.sidecar.Records.HandOver:input_type -> quorate.sidecar.HandOverRequest
+	9,  // 6: quorate.sidecar.Enrollment.Enroll:input_type -> quorate.sidecar.EnrollRequest
+	1,  // 7: quorate.sidecar.Records.Read:output_type -> quorate.sidecar.ReadRecordReply
+	8,  // 8: quorate.sidecar.Records.Propose:output_type -> quorate.sidecar.RecordChanges
+	8,  // 9: quorate.sidecar.Records.Adopt:output_type -> quorate.sidecar.RecordChanges
+	5,  // 10: quorate.sidecar.Records.Duties:output_type -> quorate.sidecar.DutiesReply
+	7,  // 11: quorate.sidecar.Records.HandOver:output_type -> quorate.sidecar.HandOverReply
+	10, // 12: quorate.sidecar.Enrollment.Enroll:output_type -> quorate.sidecar.EnrollReply
+	7,  // [7:13] is the sub-list for method output_type
+	1,  // [1:7] is the sub-list for method input_type
+	1,  // [1:1] is the sub-list for extension type_name
+	1,  // [1:1] is the sub-list for extension extendee
+	0,  // [0:1] is the sub-list for field type_name
 }
 
 func init() { file_record_proto_init() }
@@ -664,7 +856,7 @@ func file_record_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_record_proto_rawDesc), len(file_record_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -19,10 +19,11 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Records_Read_FullMethodName    = "/quorate.sidecar.Records/Read"
-	Records_Propose_FullMethodName = "/quorate.sidecar.Records/Propose"
-	Records_Adopt_FullMethodName   = "/quorate.sidecar.Records/Adopt"
-	Records_Duties_FullMethodName  = "/quorate.sidecar.Records/Duties"
+	Records_Read_FullMethodName     = "/quorate.sidecar.Records/Read"
+	Records_Propose_FullMethodName  = "/quorate.sidecar.Records/Propose"
+	Records_Adopt_FullMethodName    = "/quorate.sidecar.Records/Adopt"
+	Records_Duties_FullMethodName   = "/quorate.sidecar.Records/Duties"
+	Records_HandOver_FullMethodName = "/quorate.sidecar.Records/HandOver"
 )
 
 // RecordsClient is the client API for Records service.
@@ -41,6 +42,9 @@ type RecordsClient interface {
 	Adopt(ctx context.Context, in *AdoptRequest, opts ...grpc.CallOption) (*RecordChanges, error)
 	// Duties says why a drained region cannot be switched off yet.
 	Duties(ctx context.Context, in *DutiesRequest, opts ...grpc.CallOption) (*DutiesReply, error)
+	// HandOver has a drained region hand over its shards, with one pause if it finds no gap between the transactions. It
+	// fails with the reason not_transferred if the pause was in vain. After any other outcome it may be repeated.
+	HandOver(ctx context.Context, in *HandOverRequest, opts ...grpc.CallOption) (*HandOverReply, error)
 }
 
 type recordsClient struct {
@@ -91,6 +95,16 @@ func (c *recordsClient) Duties(ctx context.Context, in *DutiesRequest, opts ...g
 	return out, nil
 }
 
+func (c *recordsClient) HandOver(ctx context.Context, in *HandOverRequest, opts ...grpc.CallOption) (*HandOverReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(HandOverReply)
+	err := c.cc.Invoke(ctx, Records_HandOver_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // RecordsServer is the server API for Records service.
 // All implementations must embed UnimplementedRecordsServer
 // for forward compatibility.
@@ -107,6 +121,9 @@ type RecordsServer interface {
 	Adopt(context.Context, *AdoptRequest) (*RecordChanges, error)
 	// Duties says why a drained region cannot be switched off yet.
 	Duties(context.Context, *DutiesRequest) (*DutiesReply, error)
+	// HandOver has a drained region hand over its shards, with one pause if it finds no gap between the transactions. It
+	// fails with the reason not_transferred if the pause was in vain. After any other outcome it may be repeated.
+	HandOver(context.Context, *HandOverRequest) (*HandOverReply, error)
 	mustEmbedUnimplementedRecordsServer()
 }
 
@@ -128,6 +145,9 @@ func (UnimplementedRecordsServer) Adopt(context.Context, *AdoptRequest) (*Record
 }
 func (UnimplementedRecordsServer) Duties(context.Context, *DutiesRequest) (*DutiesReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Duties not implemented")
+}
+func (UnimplementedRecordsServer) HandOver(context.Context, *HandOverRequest) (*HandOverReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method HandOver not implemented")
 }
 func (UnimplementedRecordsServer) mustEmbedUnimplementedRecordsServer() {}
 func (UnimplementedRecordsServer) testEmbeddedByValue()                 {}
@@ -222,6 +242,24 @@ func _Records_Duties_Handler(srv interface{}, ctx context.Context, dec func(inte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Records_HandOver_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(HandOverRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(RecordsServer).HandOver(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Records_HandOver_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(RecordsServer).HandOver(ctx, req.(*HandOverRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Records_ServiceDesc is the grpc.ServiceDesc for Records service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -244,6 +282,10 @@ var Records_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Duties",
 			Handler:    _Records_Duties_Handler,
+		},
+		{
+			MethodName: "HandOver",
+			Handler:    _Records_HandOver_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

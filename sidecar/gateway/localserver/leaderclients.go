@@ -30,6 +30,7 @@ type leaderClients struct {
 	mu     sync.Mutex
 	all    map[*leaderClient]bool
 	moving map[string]*moving // the shards whose new ones have to wait for the next leader
+	paused map[string]*moving // the shards whose new ones may connect, but begin no transaction
 }
 
 // moving is a transfer whose clients wait.
@@ -57,6 +58,11 @@ func (t *leaderClients) add(one routing.NoticeFunc, at routing.Place, process ui
 	defer t.mu.Unlock()
 	is := &leaderClient{notify: one, place: at, process: process}
 	t.all[is] = true
+	for _, m := range t.paused {
+		if m.concerned(at) {
+			one(m.notice, func() {})
+		}
+	}
 	for _, m := range t.moving { // it began while the others were told
 		if m.concerned(at) {
 			one(m.notice, func() {})
@@ -81,6 +87,19 @@ func (t *leaderClients) setMoving(shard string, is *moving) {
 		return
 	}
 	t.moving[shard] = is
+}
+
+// setPaused notes the pause of a shard; nil: there is none.
+func (t *leaderClients) setPaused(shard string, is *moving) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if delete(t.paused, shard); is == nil {
+		return
+	}
+	if t.paused == nil {
+		t.paused = map[string]*moving{}
+	}
+	t.paused[shard] = is
 }
 
 // freeze stops serving the open transactions of a shard that is moving. When it returns, the notice is ahead of

@@ -3,9 +3,11 @@ package localserver
 import (
 	"context"
 	"math"
+	"sync"
 	"time"
 
 	"quorate/sidecar/gateway/routing"
+	"quorate/tick"
 )
 
 // transfer is the leader's side of moving the sessions of a shard.
@@ -35,7 +37,7 @@ func (h *Server) newTransfer(shard, to string) *transfer {
 func (h *Server) Hold(ctx context.Context, shard, to string) (since time.Time, release func(stays bool)) {
 	t := h.newTransfer(shard, to)
 	t.prepare(ctx)
-	since = t.hold(ctx)
+	since = t.hold(ctx, nil)
 	if to != h.region {
 		t.clients.freeze(shard)
 	}
@@ -82,9 +84,19 @@ func (t *transfer) prepare(ctx context.Context) {
 }
 
 // hold has the clients wait between two transactions. It returns since when; zero if there are none.
-func (t *transfer) hold(ctx context.Context) time.Time {
+// It stops waiting for them when enough, which may be nil, says so.
+func (t *transfer) hold(ctx context.Context, enough func() bool) time.Time {
 	ctx, cancel := share(ctx, holdAllWithin, 4)
+	var watching sync.WaitGroup
+	defer watching.Wait()
 	defer cancel()
+	if enough != nil {
+		watching.Go(func() {
+			defer cancel()
+			for tick.Sleep(ctx, drainEvery/2) == nil && !enough() {
+			}
+		})
+	}
 	since := time.Now()
 	t.clients.setMoving(t.shard, &moving{notice: t.step(routing.StepHold), concerned: t.concerned})
 	waiting, of := t.clients.ask(ctx, t.step(routing.StepHold), math.MaxInt32, SilentMax, t.concerned)
@@ -97,6 +109,7 @@ func (t *transfer) hold(ctx context.Context) time.Time {
 
 // release ends the transfer. If this region stays the leader, the clients continue here.
 func (t *transfer) release(stays bool) {
+	t.clients.setPaused(t.shard, nil)
 	t.clients.setMoving(t.shard, nil)
 	if !stays {
 		return

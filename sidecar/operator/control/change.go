@@ -170,7 +170,7 @@ func (p *Placer) change(ctx context.Context, r *controlpb.ChangeRequest, say rep
 	if err != nil || r.Action != controlpb.ChangeRequest_ACTION_SET || len(apart) == 0 {
 		return err
 	}
-	if pause, err := apart[0].Transfers().AskTransfer(ctx, r.Leader, false); err != nil {
+	if pause, err := apart[0].Transfers().AskTransfer(ctx, r.Leader, admin.TransferOptions{}); err != nil {
 		say("region %s takes over when it can: %v", r.Leader, err)
 	} else {
 		say("region %s leads shard %s%s", r.Leader, r.Shard, paused(pause.Total))

@@ -81,7 +81,7 @@ func (p *placingService) Transfer(ctx context.Context, r *sidecarpb.ShardTransfe
 	if err != nil {
 		return nil, err
 	}
-	pause, err := s.Transfers().Transfer(ctx, r.To, r.Reason, r.Force)
+	pause, err := s.Transfers().Transfer(ctx, r.To, r.Reason, admin.RequestedOptions(r.Force, &r.MaxPauseNs))
 	if err != nil {
 		return nil, admin.Refusal(err)
 	}

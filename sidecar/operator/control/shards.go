@@ -80,7 +80,7 @@ func (m *ShardsService) Transfer(ctx context.Context, r *adminpb.ShardTransferRe
 	if !s.Snapshot().Apart {
 		return nil, status.Errorf(codes.FailedPrecondition, "shard %s is folded: its writes go where main is led", s.Name())
 	}
-	pause, err := s.Transfers().AskTransfer(ctx, r.To, r.Force)
+	pause, err := s.Transfers().AskTransfer(ctx, r.To, admin.RequestedOptions(r.Force, r.MaxPauseNs))
 	if err != nil {
 		return nil, admin.Refusal(err)
 	}

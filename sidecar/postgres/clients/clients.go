@@ -3,6 +3,8 @@
 //
 // A login waits for none of that. What has to be exact from a session's first statement on, quorate.client_addr(),
 // travels in the start-up packet instead: see Registry.Setting.
+//
+// Wait is what a transfer of leadership and the gateway know of their wait for these clients.
 package clients
 
 import (

@@ -210,9 +210,9 @@ func (s *Set) yield(ctx context.Context, d *Database, force bool) error {
 		if err := statistics.Send(ctx, conn, yieldWithin); err != nil {
 			return err
 		}
-		p := catalog.Patience{Ends: time.Now().Add(yieldWithin), Until: time.Now().Add(yieldWithin)}
+		p := catalog.Patience{Until: time.Now().Add(yieldWithin)}
 		if force {
-			p.Ends = time.Now()
+			p.Connect = func(ctx context.Context) (*pgx.Conn, error) { return s.cfg.Server.Connect(ctx, purpose.Databases) }
 		}
 		return catalog.YieldFence(ctx, conn, f.Shard, f.Opening.Counter, f.Opening.Replica, p)
 	})

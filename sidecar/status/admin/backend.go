@@ -27,7 +27,7 @@ type Backend interface {
 	ShardStatus(ctx context.Context, shard string, all bool) (ClusterStatus, error)
 	// Transfer transfers leadership to a region, and returns when that takes writes.
 	// Errors: ErrNoLeader, ErrUnknownRegion, *NotLeaderError, *CannotLeadError, ErrNotTransferred.
-	Transfer(ctx context.Context, to string, force bool) (Pause, error)
+	Transfer(ctx context.Context, to string, how TransferOptions) (Pause, error)
 	// ReadLog yields the chosen entries of a shard's log in slot order, beginning at slot
 	// from (0: the oldest in the log), at most limit of them (0: all), and returns after the
 	// last one chosen so far. With changes it fills LogEntry.Changes. An error of yield ends
@@ -51,6 +51,23 @@ type Backend interface {
 type Pause struct {
 	Total, Drain time.Duration
 	Ended        int // open transactions that the transfer ended
+}
+
+// TransferOptions says what a transfer may do about open transactions. With the zero value it only looks for a gap between them.
+type TransferOptions struct {
+	Force    bool          // end them
+	PauseMax time.Duration // hold new ones once, for so long at most, if there is no gap
+}
+
+// PauseMaxDefault is the PauseMax of an operator who names none.
+const PauseMaxDefault = 10 * time.Second
+
+// RequestedOptions returns the options of an operator's request.
+func RequestedOptions(force bool, pauseMaxNanoseconds *int64) TransferOptions {
+	if pauseMaxNanoseconds == nil {
+		return TransferOptions{Force: force, PauseMax: PauseMaxDefault}
+	}
+	return TransferOptions{Force: force, PauseMax: max(time.Duration(*pauseMaxNanoseconds), 0)}
 }
 
 var (

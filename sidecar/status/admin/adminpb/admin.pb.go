@@ -882,7 +882,8 @@ func (x *LeaderResponse) GetWritable() bool {
 type TransferRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	To            string                 `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"`
-	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"` // end open transactions instead of waiting for them
+	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`                                     // end open transactions instead of waiting for them
+	MaxPauseNs    *int64                 `protobuf:"varint,3,opt,name=max_pause_ns,json=maxPauseNs,proto3,oneof" json:"max_pause_ns,omitempty"` // for which new transactions may be held, once; absent: the default
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -929,6 +930,13 @@ func (x *TransferRequest) GetForce() bool {
 		return x.Force
 	}
 	return false
+}
+
+func (x *TransferRequest) GetMaxPauseNs() int64 {
+	if x != nil && x.MaxPauseNs != nil {
+		return *x.MaxPauseNs
+	}
+	return 0
 }
 
 type TransferResponse struct {
@@ -1707,10 +1715,13 @@ const file_admin_proto_rawDesc = "" +
 	"\rLeaderRequest\"D\n" +
 	"\x0eLeaderResponse\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x1a\n" +
-	"\bwritable\x18\x02 \x01(\bR\bwritable\"7\n" +
+	"\bwritable\x18\x02 \x01(\bR\bwritable\"o\n" +
 	"\x0fTransferRequest\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\tR\x02to\x12\x14\n" +
-	"\x05force\x18\x02 \x01(\bR\x05force\"\x99\x01\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\x12%\n" +
+	"\fmax_pause_ns\x18\x03 \x01(\x03H\x00R\n" +
+	"maxPauseNs\x88\x01\x01B\x0f\n" +
+	"\r_max_pause_ns\"\x99\x01\n" +
 	"\x10TransferResponse\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x19\n" +
 	"\bpause_ms\x18\x02 \x01(\x01R\apauseMs\x12%\n" +
@@ -1842,6 +1853,7 @@ func file_admin_proto_init() {
 	if File_admin_proto != nil {
 		return
 	}
+	file_admin_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -389,7 +389,8 @@ type ShardTransferRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	To            string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
-	Force         bool                   `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"` // end open transactions instead of waiting for them
+	Force         bool                   `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`                                     // end open transactions instead of waiting for them
+	MaxPauseNs    *int64                 `protobuf:"varint,4,opt,name=max_pause_ns,json=maxPauseNs,proto3,oneof" json:"max_pause_ns,omitempty"` // for which new transactions may be held, once; absent: the default
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -443,6 +444,13 @@ func (x *ShardTransferRequest) GetForce() bool {
 		return x.Force
 	}
 	return false
+}
+
+func (x *ShardTransferRequest) GetMaxPauseNs() int64 {
+	if x != nil && x.MaxPauseNs != nil {
+		return *x.MaxPauseNs
+	}
+	return 0
 }
 
 type ShardTransferResponse struct {
@@ -533,11 +541,14 @@ const file_shards_proto_rawDesc = "" +
 	"\tMigration\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\tR\x02by\x12\x14\n" +
-	"\x05again\x18\x03 \x01(\bR\x05again\"P\n" +
+	"\x05again\x18\x03 \x01(\bR\x05again\"\x88\x01\n" +
 	"\x14ShardTransferRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x14\n" +
-	"\x05force\x18\x03 \x01(\bR\x05force\"c\n" +
+	"\x05force\x18\x03 \x01(\bR\x05force\x12%\n" +
+	"\fmax_pause_ns\x18\x04 \x01(\x03H\x00R\n" +
+	"maxPauseNs\x88\x01\x01B\x0f\n" +
+	"\r_max_pause_ns\"c\n" +
 	"\x15ShardTransferResponse\x12\x19\n" +
 	"\bpause_ms\x18\x01 \x01(\x01R\apauseMs\x12\x19\n" +
 	"\bdrain_ms\x18\x02 \x01(\x01R\adrainMs\x12\x14\n" +
@@ -591,6 +602,7 @@ func file_shards_proto_init() {
 	if File_shards_proto != nil {
 		return
 	}
+	file_shards_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/sidecar/checks/compare/verifypb"
+	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/host/credentials"
 	"quorate/sidecar/operator/recovery/recoverypb"
 	"quorate/sidecar/status/admin/adminpb"
@@ -36,6 +37,8 @@ func isAct(method string, request any) bool {
 		return r.GetRepair()
 	case *recoverypb.SurveyRequest, *recoverypb.ReadRequest, *recoverypb.SuccessorRequest, *recoverypb.PrepareRequest, *recoverypb.AppendRequest, *recoverypb.Target:
 		return false // the freeze stands for all steps of a recovery
+	case *sidecarpb.HandOverRequest:
+		return false // the change of the record stands for all steps of a drain
 	case *adminpb.ShardPlaceRequest:
 		if r.GetStep() == "claim" || r.GetStep() == "release" { // a migration repeats these
 			return false

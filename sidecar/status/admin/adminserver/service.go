@@ -63,7 +63,7 @@ func (s *service) Transfer(ctx context.Context, r *adminpb.TransferRequest) (*ad
 	if before.Leader == r.GetTo() && r.GetTo() != "" {
 		return response, nil // it is the leader already: nothing pauses
 	}
-	pause, err := s.backend.Transfer(ctx, r.GetTo(), r.GetForce())
+	pause, err := s.backend.Transfer(ctx, r.GetTo(), admin.RequestedOptions(r.GetForce(), r.MaxPauseNs))
 	if err != nil {
 		return nil, rpcError(err)
 	}

@@ -221,7 +221,7 @@ func (r *Region) status() admin.RegionStatus {
 }
 
 // Transfer is the backend's.
-func (r *Region) Transfer(ctx context.Context, to string, _ bool) (admin.Pause, error) {
+func (r *Region) Transfer(ctx context.Context, to string, _ admin.TransferOptions) (admin.Pause, error) {
 	c := r.cluster
 	c.mu.Lock()
 	leader := c.leader
