@@ -18,3 +18,14 @@ func TestColumnTypes(t *testing.T) {
 		t.Errorf("got %v, %v, want a warning of t.a and t.b", problems, err)
 	}
 }
+
+func TestBoxColumns(t *testing.T) {
+	t.Parallel()
+	own := postgrestest.Connect(t, postgrestest.Start(t, nil), "postgres")
+	postgrestest.SkipWithoutExtension(t, own, "postgis")
+	postgrestest.Exec(t, own, "CREATE EXTENSION postgis", "CREATE TABLE t (a box2d, b box3d[], c geometry)", "CREATE VIEW v AS TABLE t")
+	_, problems, err := preflight.Check(ctx(t), own, preflight.CheckOptions{})
+	if err != nil || len(problems) != 1 || problems[0].Fatal || !strings.HasSuffix(problems[0].Text, ": public.t.a, public.t.b") {
+		t.Errorf("got %v, %v, want a warning of t.a and t.b", problems, err)
+	}
+}
