@@ -94,7 +94,7 @@ func backupListCommand(a *addressing) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List the images in the store",
-		Long: `List the images in the store, and the periods that the archive says can be restored. It
+		Long: `List the images in the store, and the periods that the archive covers. It
 needs no private key. paxosctl backup verify checks every object.
 
 ` + storeHelp,
@@ -152,7 +152,7 @@ needs no private key. paxosctl backup verify checks every object.
 		for _, text := range v.Misdated {
 			fmt.Fprintln(out, "WRONG CLOCK", text)
 		}
-		_, err = fmt.Fprintln(out, restorable(v.Restorable))
+		_, err = fmt.Fprintln(out, describePeriods(v.Restorable, false))
 		return err
 	}
 	return cmd

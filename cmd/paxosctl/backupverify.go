@@ -80,7 +80,7 @@ func printChecked(w io.Writer, f format, r backup.Report, restored *rehearsalVie
 		for _, text := range v.Misdated {
 			lines = append(lines, "WRONG CLOCK "+text)
 		}
-		lines = append(append(lines, v.Breaks...), restorable(v.Restorable))
+		lines = append(append(lines, v.Breaks...), describePeriods(v.Restorable, restored != nil))
 		lines = append(lines, restored.lines()...)
 		_, err = fmt.Fprintln(w, strings.Join(lines, "\n"))
 	}

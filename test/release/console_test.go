@@ -96,7 +96,7 @@ func TestConsoleFollowsAKill(t *testing.T) {
 		return fetchOK(ctx, strings.Replace(link, "/trace/", "/api/traces/", 1))
 	})
 	page.Await(textOf("#slots [data-slot=search] .badge"), "ok")
-	page.Await(textOf("#backups .badge"), "restorable")
+	page.Await(textOf("#backups .badge"), "covered")
 	page.Await(textOf("#history code")+".includes('slot allow copier')", "true")
 	screenshot(page, "healthy")
 

@@ -29,9 +29,9 @@ func (a *Archiver) exportMetrics(reg prometheus.Registerer) {
 	}
 	gauge("quorate_backup_lag_seconds", "Commits that are older than this are in the backup store.",
 		func(v admin.BackupView) float64 { return v.LagSeconds })
-	gauge("quorate_backup_restorable_from_timestamp_seconds", "Beginning of the latest period that can be restored; 0: there is none.",
+	gauge("quorate_backup_restorable_from_timestamp_seconds", "Beginning of the latest period that the archive covers; 0: there is none.",
 		func(v admin.BackupView) float64 { from, _ := lastPeriod(v); return unix(from) })
-	gauge("quorate_backup_restorable_to_timestamp_seconds", "End of the latest period that can be restored; 0: there is none.",
+	gauge("quorate_backup_restorable_to_timestamp_seconds", "End of the latest period that the archive covers; 0: there is none.",
 		func(v admin.BackupView) float64 { _, to := lastPeriod(v); return unix(to) })
 	gauge("quorate_backup_last_image_timestamp_seconds", "Time of the newest image in the backup store; 0: there is none.",
 		func(v admin.BackupView) float64 { return unix(v.LastImage) })

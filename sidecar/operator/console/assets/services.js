@@ -20,7 +20,7 @@ function backups(viewer, {backups: b, backups_error}) {
   const periods = b.restorable ?? [];
   return [
     periods.length === 0 && item(badge('bad', 'No moment can be restored')),
-    periods.map(p => item(badge('good', 'restorable'), ` from ${moment(p.from)} to ${moment(p.to)}`)),
+    periods.map(p => item(badge('good', b.verified ? 'restorable' : 'covered'), ` from ${moment(p.from)} to ${moment(p.to)}`)),
     item(`${plural(b.images, 'image')} of ${bytes(b.image_bytes)} in all. The archive is ${duration(1000 * b.lag_seconds)} behind. `,
       b.verified ? `A restore was verified on ${moment(b.verified)}.` : 'No restore was verified.'),
     b.imaging && html('div', {class: 'item'}, `Region ${b.imaging} is storing an image.`, html('progress', {'aria-label': 'An image is being stored'})),
