@@ -130,7 +130,11 @@ func (s *Session) repair(ctx context.Context, r *Repair) (Repaired, error) {
 		return Repaired{}, err
 	}
 	done := Repaired{Touched: a.touched.rows, Tables: len(a.touched.order)}
-	for _, t := range a.touched.order {
+	order, err := a.extensionsFirst(a.touched.order)
+	if err != nil {
+		return done, err
+	}
+	for _, t := range order {
 		n, err := a.restore(r, t)
 		done.Restored += n
 		if err != nil {
@@ -149,7 +153,7 @@ func (s *Session) repair(ctx context.Context, r *Repair) (Repaired, error) {
 	if err := s.forgetPlans(ctx); err != nil {
 		return done, err
 	}
-	_, err := s.commit(ctx, &Transaction{Slot: r.Slot, CommitTime: time.Now()}, true)
+	_, err = s.commit(ctx, &Transaction{Slot: r.Slot, CommitTime: time.Now()}, true)
 	return done, err
 }
 
@@ -175,6 +179,25 @@ func (s *Session) refuseSchemaChange(t *Transaction) error {
 		return t.Fragments(read)
 	}
 	return nil
+}
+
+// extensionsFirst puts the tables of extensions before the others, because the input of a value may read them.
+func (a *applier) extensionsFirst(tables []*touchedTable) ([]*touchedTable, error) {
+	var members []uint32
+	err := a.s.conn.QueryRow(a.ctx, `SELECT ARRAY(SELECT objid FROM pg_catalog.pg_depend
+		WHERE refclassid = 'pg_catalog.pg_extension'::regclass AND classid = 'pg_catalog.pg_class'::regclass AND deptype = 'e')`).Scan(&members)
+	if err != nil {
+		return nil, fmt.Errorf("list the tables of extensions: %w", err)
+	}
+	var first, rest []*touchedTable
+	for _, t := range tables {
+		if slices.Contains(members, t.target.oid) {
+			first = append(first, t)
+		} else {
+			rest = append(rest, t)
+		}
+	}
+	return append(first, rest...), nil
 }
 
 // restore inserts the touched rows of a table as they are at the slot.
