@@ -247,6 +247,12 @@ var mutantsOfShards = []mutant{
 		tests: []string{"test/upgrade TestDowngradeAndBack"},
 	},
 	{
+		name:   "a copy forgets its log level",
+		breaks: "a seeded region stays below the level of its log, and lacks what that level installs",
+		edits:  []edit{{"sidecar/shard/seeding/seed.go", "image.Base.Slot, m.LogLevel,", "image.Base.Slot, map[bool]int{false: m.LogLevel}[ON],"}},
+		tests:  []string{"test/cluster TestCopyBringsItsLevel"},
+	},
+	{
 		name:   "entries name their shard",
 		breaks: "the entries of a cluster with one log differ from those of versions without shards",
 		edits: []edit{
