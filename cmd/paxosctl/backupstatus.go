@@ -76,8 +76,8 @@ func (a *addressing) callBackups(cmd *cobra.Command, call func(archiverpb.Backup
 func backupStatusCommand(a *addressing) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show which moments can be restored, and what is wrong",
-		Long: `Show which moments can be restored, how far the archive is behind, and what is wrong. The
+		Short: "Show which moments the archive covers, and what is wrong",
+		Long: `Show which moments the archive covers, how far it is behind, and what is wrong. The
 region that leads reads the store for this. In an idle cluster the period ends up to an
 hour ago, although every commit is in the store.`,
 		Example: "  paxosctl backup status\n  paxosctl backup status -o json | jq .lag_seconds",
@@ -142,27 +142,12 @@ both are in the store; interrupting it abandons the image.`,
 	return cmd
 }
 
-// restorable describes periods that can be restored.
-func restorable(periods []admin.PeriodView) string {
-	if len(periods) == 0 {
-		return "no moment can be restored"
-	}
-	texts := make([]string, len(periods))
-	for i, p := range periods {
-		texts[i] = "from " + p.From.UTC().Add(time.Second-1).Format(time.DateTime) + " to " + backup.FormatTime(p.To)
-		if p.From.Add(time.Second - 1).Truncate(time.Second).After(p.To) { // shorter than its rounding
-			texts[i] = "at " + p.To.UTC().Format("2006-01-02 15:04:05.000000 UTC")
-		}
-	}
-	return "restorable " + strings.Join(texts, ", and ")
-}
-
 func summarizeBackups(v admin.BackupView) string {
 	verified := "no restore was verified"
 	if v.Verified != nil {
 		verified = "a restore was verified on " + backup.FormatTime(*v.Verified)
 	}
-	return fmt.Sprintf("%s; %s, %s; the archive is %.0f s behind; %s", restorable(v.Restorable), diagnosis.Counted(v.Images, "image"), inUnits(v.ImageBytes), v.LagSeconds, verified)
+	return fmt.Sprintf("%s; %s, %s; the archive is %.0f s behind; %s", describePeriods(v.Restorable, v.Verified != nil), diagnosis.Counted(v.Images, "image"), inUnits(v.ImageBytes), v.LagSeconds, verified)
 }
 
 func printBackups(w io.Writer, v admin.BackupView, pasteable func(string) string) error {
