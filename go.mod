@@ -2,6 +2,9 @@ module quorate
 
 go 1.26.0
 
+// Some CAs give clients such serial numbers, and PostgreSQL admits them.
+godebug x509negativeserial=1
+
 require (
 	filippo.io/age v1.3.2
 	github.com/KimMachineGun/automemlimit v1.0.2

@@ -8,6 +8,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
+	"quorate/replication/loadedfiles"
 	"quorate/test/eventually"
 )
 
@@ -16,10 +17,16 @@ func TestFilesAreComparedByContents(t *testing.T) {
 	_, own := installed(t)
 	dataDir := t.TempDir()
 	catalog.KeepLoadedFilesIn(dataDir)
-	if err := catalog.NoteLoadedFiles(ctx(t), own, false); err != nil {
-		t.Fatal(err)
-	}
 	path := query[string](t, own, "SHOW hba_file")
+	note := func() {
+		t.Helper()
+		file := loadedfiles.File{Path: path, Digest: query[string](t, own, "SELECT encode(sha256(pg_read_binary_file($1)), 'hex')", path)}
+		record, _ := loadedfiles.Read(dataDir).Next(time.Now(), query[time.Time](t, own, "SELECT pg_conf_load_time()"), []loadedfiles.File{file})
+		if err := record.Write(dataDir); err != nil {
+			t.Fatal(err)
+		}
+	}
+	note()
 	original, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -48,9 +55,7 @@ func TestFilesAreComparedByContents(t *testing.T) {
 	before := query[time.Time](t, own, "SELECT pg_conf_load_time()")
 	postgrestest.Exec(t, own, "SELECT pg_reload_conf()")
 	eventually.True(t, time.Minute, "the reload", func() bool { return query[bool](t, own, "SELECT pg_conf_load_time() <> $1", before) })
-	if err := catalog.NoteLoadedFiles(ctx(t), own, true); err != nil {
-		t.Fatal(err)
-	}
+	note()
 	expect("after the reload")
 	write(original)
 	expect("with the contents from before the reload", path)

@@ -67,7 +67,7 @@ func checkLoadable(ctx context.Context, conn *pgx.Conn) error {
 
 // unloadedFiles selects the files that were changed after the server loaded them. A time in the future says nothing.
 // It takes the time of the inode, because rsync and package managers give a new file an old time of modification.
-// A file whose digest in $2 is still right does not count, unless the server has reloaded after $3: see loadedFiles.
+// A file whose digest in $2 is still right does not count, unless the server has reloaded after $3: see package loadedfiles.
 //
 // The sidecar writes postgresql.auto.conf too, and reloads a moment later. So a fresh change of that file counts only if it has another
 // value than this session. An older one always counts, because a session that was idle may have loaded it alone: see NoteLoaded.

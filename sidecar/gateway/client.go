@@ -104,6 +104,7 @@ func (g *Gateway) encrypt(c *client, raw net.Conn, direct bool) error {
 	config.NextProtos = []string{alpn}
 	if g.cfg.Region.Current().EnforcePgHBA {
 		config.ClientAuth = tls.RequestClientCert // the region that serves the session verifies it
+		config.ClientCAs = g.acceptableAuthorities()
 	}
 	conn := tls.Server(raw, config)
 	if err := conn.Handshake(); err != nil {

@@ -40,6 +40,8 @@ type Config struct {
 	HasLeft func() bool
 	// OwnRole reports whether each server keeps its own password of a role. It may be nil.
 	OwnRole func(name string) bool
+	// Authorities returns the subjects of the CAs whose clients the other regions' servers accept. It may be nil.
+	Authorities func() [][]byte
 
 	leaderWait time.Duration // 0: routing.LeaderWait
 }

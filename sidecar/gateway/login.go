@@ -121,7 +121,7 @@ func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, 
 	if err != nil {
 		return nil, err
 	}
-	if proof.Accepted = true; proof.Password != nil { // only the server could check that
+	if proof.Accepted, proof.AcceptedAt = true, time.Now(); proof.Password != nil { // only the server could check that
 		c.proved()
 	}
 	s := newSession(ctx, c.conn, b, o, proof, leader)

@@ -215,15 +215,44 @@ func (i *issuer) pair(t *testing.T) string {
 	return inPEM("EC PRIVATE KEY", key) + inPEM("CERTIFICATE", i.certificate.Raw)
 }
 
-func testCertificates(t *testing.T, all *regions) {
-	ca := issue(t, nil, "clients", 1)
+// testFailedReloadOfTLS replaces the CA, and then only its list, while the servers' key has a mode that they refuse.
+func testFailedReloadOfTLS(t *testing.T, all *regions, ca *issuer, good string, with func(string, *issuer) string) {
+	setMode := func(mode os.FileMode) {
+		for _, server := range all.servers {
+			if err := os.Chmod(filepath.Join(server.DataDir(), "server.pem"), mode); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	next := issue(t, nil, "other clients", 1)
+	setMode(0o644)
+	for _, now := range []*issuer{next, ca} {
+		all.write(t, "clients.crt", inPEM("CERTIFICATE", now.certificate.Raw))
+		all.write(t, "clients.crl", now.revoking(t, 14))
+		all.reload(t)
+		expectFrom(t, away, good, "")
+		expectFrom(t, away, with("bare", issue(t, next, "bare@shop", 3)), "requires a valid client certificate")
+		expectFrom(t, away, with("bare", issue(t, ca, "bare@shop", 13)), "requires a valid client certificate")
+	}
+	setMode(0o600)
+	all.reload(t)
+	expectFrom(t, away, with("bare", issue(t, ca, "bare@shop", 13)), "")
+}
+
+// revoking returns a list of revocations with one entry.
+func (i *issuer) revoking(t *testing.T, serial int64) string {
 	list, err := x509.CreateRevocationList(rand.Reader, &x509.RevocationList{Number: big.NewInt(1), ThisUpdate: time.Now().Add(-time.Hour), NextUpdate: time.Now().Add(time.Hour),
-		RevokedCertificateEntries: []x509.RevocationListEntry{{SerialNumber: big.NewInt(13), RevocationTime: time.Now()}}}, ca.certificate, ca.key)
+		RevokedCertificateEntries: []x509.RevocationListEntry{{SerialNumber: big.NewInt(serial), RevocationTime: time.Now()}}}, i.certificate, i.key)
 	if err != nil {
 		t.Fatal(err)
 	}
+	return inPEM("X509 CRL", list)
+}
+
+func testCertificates(t *testing.T, all *regions) {
+	ca := issue(t, nil, "clients", 1)
 	all.write(t, "clients.crt", inPEM("CERTIFICATE", ca.certificate.Raw))
-	all.write(t, "clients.crl", inPEM("X509 CRL", list))
+	all.write(t, "clients.crl", ca.revoking(t, 13))
 	all.write(t, "server.pem", issue(t, ca, "server", 2).pair(t))
 	for _, server := range all.servers {
 		dir, err := os.Stat(server.DataDir())
@@ -264,6 +293,7 @@ func testCertificates(t *testing.T, all *regions) {
 	} {
 		expectFrom(t, away, dsn, refusal)
 	}
+	testFailedReloadOfTLS(t, all, ca, good, with)
 	conn := mustConnectAway(t, good)
 	all.transfer(t, "r1", "r2", false)
 	var role, at string

@@ -73,7 +73,7 @@ func (c *connection) watchdog(ctx context.Context) error {
 			return w.stopWrites(ctx, fault)
 		}
 		w.setUnwatched(false)
-		w.noteReload(ctx, seen)
+		w.noteReload(seen)
 		if time.Since(checked) > checkEvery-watchInterval/2 { // Ticks are not exactly apart.
 			checked = time.Now()
 			if err := w.checkSettings(ctx); err != nil {
@@ -90,7 +90,7 @@ type watchdog struct {
 	backlog            backlog
 	databases          string    // identifies the server's set of databases
 	logins             int64     // how many sessions of clients the server has begun
-	loadedAt           time.Time // the last reload whose files were noted
+	loadedAt           time.Time // the last reload that was announced
 	suspected          bool      // the last round saw another standby with the sidecar's name
 }
 
@@ -119,19 +119,14 @@ func (w *watchdog) setUnwatched(on bool) {
 // Reloaded returns a channel for one receiver, which gets a token within a round of the watchdog after each reload of the server.
 func (r *Region) Reloaded() <-chan struct{} { return r.reloaded }
 
-// noteReload notes the contents of the server's files after each reload, by which a change of role tells an edit from a touch.
-func (w *watchdog) noteReload(ctx context.Context, seen observation) {
+// noteReload has the server's files read after each reload, before an edit can hide what the server has loaded.
+func (w *watchdog) noteReload(seen observation) {
 	if seen.loadedAt.Equal(w.loadedAt) {
 		return
 	}
 	select {
 	case w.conn.region.reloaded <- struct{}{}:
 	default:
-	}
-	ctx, cancel := context.WithTimeout(ctx, pgserver.CheckWithin)
-	defer cancel()
-	if err := catalog.NoteLoadedFiles(ctx, w.conn.watch, !w.loadedAt.IsZero()); err != nil { // HEALTH names a file that cannot be read
-		w.conn.log.Debug("cannot note what the server has loaded", "err", err)
 	}
 	w.loadedAt = seen.loadedAt
 }

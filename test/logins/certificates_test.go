@@ -25,6 +25,7 @@ const (
 	revoked        = "revoked"
 	outdated       = "expired"
 	foreign        = "of another CA"
+	withheld       = "of another CA, which the client sends only if that CA is acceptable"
 	forServers     = "only for servers"
 )
 
@@ -38,6 +39,9 @@ type authority struct {
 	issuers map[string]*tls.Certificate // by the kind of certificate, unless the root issues that
 	issued  map[certificate]*tls.Certificate
 	serial  int64
+
+	usualCAs   string // the content of ssl_ca_file, unless a round has drawn another
+	usualLists drawnLists
 }
 
 // newAuthority writes the servers' certificate, the CA and its revocations. It returns the lines for postgresql.conf.
@@ -48,29 +52,36 @@ func newAuthority(s *site) (a *authority, settings string) {
 			KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign}, issuer)
 	}
 	a.root = newCA("root", nil, nil)
+	stranger := newCA("stranger", nil, nil)
 	a.issuers = map[string]*tls.Certificate{
-		ofBranch: newCA("branch", a.root, nil), ofClosedBranch: newCA("closed branch", a.root, big.NewInt(revokedSerial)), foreign: newCA("stranger", nil, nil),
+		ofBranch: newCA("branch", a.root, nil), ofClosedBranch: newCA("closed branch", a.root, big.NewInt(revokedSerial)), foreign: stranger, withheld: stranger,
 	}
-	encode := func(kind string, der []byte) string {
-		return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
-	}
-	var revocations string
+	a.usualCAs, a.usualLists = inPEM("CERTIFICATE", a.root.Leaf.Raw), drawnLists{place: listsInFile}
 	for _, ca := range []*tls.Certificate{a.root, a.issuers[ofBranch], a.issuers[ofClosedBranch]} {
 		list, err := x509.CreateRevocationList(rand.Reader, &x509.RevocationList{Number: big.NewInt(1), ThisUpdate: ca.Leaf.NotBefore, NextUpdate: ca.Leaf.NotAfter,
 			RevokedCertificateEntries: []x509.RevocationListEntry{{SerialNumber: big.NewInt(revokedSerial), RevocationTime: ca.Leaf.NotBefore}}}, ca.Leaf, ca.PrivateKey.(*ecdsa.PrivateKey))
 		must(s.t, err)
-		revocations += encode("X509 CRL", list)
+		a.usualLists.texts = append(a.usualLists.texts, inPEM("X509 CRL", list))
 	}
 	server := a.get(certificate{"db", forServers})
-	key, err := x509.MarshalPKCS8PrivateKey(server.PrivateKey)
-	must(s.t, err)
-	settings = "ssl = on\n"
-	for _, file := range [][2]string{{"ca", encode("CERTIFICATE", a.root.Leaf.Raw)}, {"crl", revocations}, {"cert", encode("CERTIFICATE", server.Leaf.Raw)}, {"key", encode("PRIVATE KEY", key)}} {
-		path := s.path("company-" + file[0] + ".pem")
-		s.write(path, file[1])
-		settings += fmt.Sprintf("ssl_%s_file = '%s'\n", file[0], path)
+	s.writePKI(a.usualCAs, a.usualLists)
+	s.write(s.path("company-cert.pem"), inPEM("CERTIFICATE", server.Leaf.Raw))
+	s.write(s.path("company-key.pem"), a.keyOf(server))
+	settings = fmt.Sprintf("ssl = on\ninclude '%s'\n", s.path("lists.conf"))
+	for _, file := range []string{"ca", "cert", "key"} {
+		settings += fmt.Sprintf("ssl_%s_file = '%s'\n", file, s.path("company-"+file+".pem"))
 	}
 	return a, settings
+}
+
+func inPEM(kind string, der []byte) string {
+	return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
+}
+
+func (a *authority) keyOf(c *tls.Certificate) string {
+	key, err := x509.MarshalPKCS8PrivateKey(c.PrivateKey)
+	must(a.t, err)
+	return inPEM("PRIVATE KEY", key)
 }
 
 func (a *authority) get(c certificate) *tls.Certificate {

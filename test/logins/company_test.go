@@ -143,7 +143,11 @@ func (s *site) startDirectory() {
 	}
 	s.write(s.path("entries.ldif"), entries)
 	s.run(exec.Command("slapd", "-T", "add", "-f", s.path("slapd.conf"), "-l", s.path("entries.ldif")))
-	s.start(s.path("slapd.log"), exec.Command("slapd", "-d", "0", "-f", s.path("slapd.conf"), "-h", "ldap://127.0.0.1:3890"))
+	s.runDirectory()
+}
+
+func (s *site) runDirectory() {
+	s.directory = s.start(s.path("slapd.log"), exec.Command("slapd", "-d", "0", "-f", s.path("slapd.conf"), "-h", "ldap://127.0.0.1:3890"))
 	s.awaitPort("127.0.0.1:3890")
 }
 

@@ -87,3 +87,61 @@ func processorTime(t *testing.T, program string) (total time.Duration) {
 	}
 	return total
 }
+
+// TestCostOfOtherMethods compares a login by certificate or LDAP through a gateway with a direct one. Both count the
+// sidecar, the server and the directory, less what these spend without clients. The turns alternate, so that a change of
+// the machine's load meets both.
+func TestCostOfOtherMethods(t *testing.T) {
+	skip.Unless(t, skip.Long)
+	prepare(t, "slapd")
+	s := newSite(t, 1)
+	r := s.regions[0]
+	ca, tlsSettings := newAuthority(s)
+	s.startServers(tlsSettings)
+	s.startDirectory()
+	s.createRoles()
+	s.install(func(r *region, file settings) {
+		file.set("listen", "postgres", fmt.Sprintf("[::]:%d", r.gatewayPort(true)))
+	})
+	s.writeFiles(r, steadyRules)
+	s.writeFiles(r, rules{"pg_hba.conf": steadyRules["pg_hba.conf"] + "host all alice all scram-sha-256\n"})
+	s.reload(r)
+	logIn := func(l login, port, times int) {
+		l.database, l.from, l.tls = "app", office, true
+		for range times {
+			a := l.try(t.Context(), ca, port)
+			must(t, a.refusal)
+			a.close()
+		}
+	}
+	alice, erin := role{name: "alice"}, role{name: "erin"}
+	var report string
+	for name, l := range map[string]login{"certificate": {role: role{name: "svc"}, certificate: certificate{"svc", valid}}, "ldap": {role: erin, password: erin.password(inPeople)}} {
+		logIn(login{role: alice, password: alice.password(inServer)}, r.gatewayPort(true), 1) // it goes another way to the server
+		must(t, os.Truncate(r.server.LogFile(), 0))
+		const times = 30
+		logIn(l, r.gatewayPort(true), times)
+		log := read(t, r.server.LogFile())
+		if started := strings.Count(log, "connection received") - strings.Count(log, "connection authorized: user=postgres"); started > times+2 { // the sidecar's own may be half way
+			t.Errorf("%d logins by %s have started %d processes", times, name, started)
+		}
+		if *costLogins == 0 {
+			continue
+		}
+		sample := func() time.Duration {
+			return processorTime(t, "quorate") + processorTime(t, "postgres") + processorTime(t, "slapd")
+		}
+		const turns = 4
+		var spent [2]time.Duration
+		for turn := range 2 * turns {
+			begun, before := time.Now(), sample()
+			logIn(l, []int{r.gatewayPort(true), r.server.Port}[turn%2], *costLogins/turns)
+			took, after := time.Since(begun), sample()
+			time.Sleep(took / 2)
+			spent[turn%2] += after - before - 2*(sample()-after)
+		}
+		each := func(i int) float64 { return spent[i].Seconds() * 1000 / float64(*costLogins) }
+		report += fmt.Sprintf("bench login_by_%s quorate=%.2f peer=%.2f ratio=%.3f target=<=1.4 unit=cpu_ms\n", name, each(0), each(1), each(0)/each(1))
+	}
+	fmt.Print(report)
+}

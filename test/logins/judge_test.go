@@ -20,7 +20,7 @@ import (
 
 var (
 	seed     = flag.Uint64("logins.seed", 1, "of the files and the logins")
-	rounds   = flag.Int("logins.rounds", 12, "the least number of rounds; the default takes about a minute on two cores")
+	rounds   = flag.Int("logins.rounds", 12, "the least number of rounds; the default takes about two minutes on two cores")
 	duration = flag.Duration("logins.duration", 0, "go on for so long, unless a disagreement is found")
 	pause    = flag.Duration("logins.pause", 0, "rest after each round, to leave the processors to others")
 )
@@ -38,6 +38,8 @@ type judge struct {
 	leader  *region
 	loaded  map[*region]*loaded
 	round   int
+	pkis    []*pki  // whose clients the present round tries
+	inDoubt bool    // the sidecars cannot know what the servers have loaded
 	earlier []login // that a gateway has admitted: they come again, and may find their backend
 
 	backends      map[string]bool // that gateways have handed out, by server and pid
@@ -48,12 +50,13 @@ type judge struct {
 // loaded is what a server has loaded, and what quorate check says about it.
 type loaded struct {
 	rules
-	check string // empty until it is needed
+	check   string // empty until it is needed
+	doubted bool   // HEALTH has said that the sidecar does not know that
 }
 
 func TestLogins(t *testing.T) {
 	skip.Unless(t, skip.Long)
-	prepare(t, "slapd")
+	prepare(t, "slapd", "openssl")
 	j := &judge{site: newSite(t, 2), loaded: map[*region]*loaded{}, backends: map[string]bool{}, tally: map[string]int{}, disagreements: map[string]int{}}
 	if options, err := exec.Command(filepath.Join(j.regions[0].server.BinDir, "pg_config"), "--configure").Output(); err == nil && !strings.Contains(string(options), "--with-ldap") {
 		skip.Because(t, skip.NoServerOption, "LDAP")
@@ -91,7 +94,7 @@ func (r *region) gatewayPort(writes bool) int {
 	return 7405 + 10*r.number
 }
 
-// play is one round. Every fourth ends with a transfer, and every fourth with an edit that the servers do not load.
+// play is one round. Every fourth ends with a transfer, and each of the others with a mishap.
 func (j *judge) play(d dice) {
 	files := drawRules(d, j.major)
 	for _, r := range j.regions {
@@ -111,10 +114,21 @@ func (j *judge) play(d dice) {
 		}
 	}
 	switch j.round % 4 {
+	case 0:
+		j.replaceCAs(d)
 	case 1:
 		j.move(movers)
+	case 2:
+		[]func(dice){j.interruptDirectory, j.relink, j.editAtOnce}[j.round/4%3](d)
 	case 3:
 		j.editInVain(d)
+	}
+}
+
+func (j *judge) tryLogins(d dice, count int, when string) {
+	for range count {
+		_, through := j.compare(j.next(d), pick(d, j.regions...), d.chance(60), when)
+		through.close()
 	}
 }
 
@@ -159,10 +173,7 @@ func (j *judge) editInVain(d dice) {
 		j.writeFiles(r, files)
 		j.reload(r)
 	}
-	for range loginsInRound / 2 {
-		_, through := j.compare(j.next(d), pick(d, j.regions...), d.chance(60), " after an edit that is not loaded")
-		through.close()
-	}
+	j.tryLogins(d, loginsInRound/2, " after an edit that is not loaded")
 }
 
 // verdict is a server's own answer to a login.
@@ -222,6 +233,8 @@ func (j *judge) compare(l login, gateway *region, writes bool, when string) (ver
 		j.tally["refused by both"]++
 	case !l.isSupported(direct):
 		j.tally["refused, as the manual says"]++
+	case j.inDoubt && j.healthShowsDoubt(server):
+		j.tally["refused, as HEALTH has said"]++
 	case j.checkHasNamed(server, l, direct):
 		j.tally["refused, as check has said"]++
 	default:
@@ -245,7 +258,9 @@ func (j *judge) inspect(l login, server *region, through answer, disagree func(k
 	if !l.isOrdinary() {
 		return
 	}
-	j.earlier = append(j.earlier[max(0, len(j.earlier)-30):], l)
+	if l.certificate.kind != drawn {
+		j.earlier = append(j.earlier[max(0, len(j.earlier)-30):], l)
+	}
 	backend := fmt.Sprint(server.name, " ", through.conn.PID())
 	if j.backends[backend] {
 		j.tally["reused"]++
@@ -280,9 +295,12 @@ var (
 )
 
 // checkHasNamed reports whether quorate check has warned of the line that admits a login, of a line that keeps the gateway
-// from finding that one, or of the way in which the role's password is stored.
+// from finding that one, of a CA above its certificate, or of the way in which the role's password is stored.
 func (j *judge) checkHasNamed(r *region, l login, direct verdict) bool {
 	files, said := j.loaded[r].rules, j.check(r)
+	if l.certificate.kind == drawn {
+		return slices.ContainsFunc(j.pkis, func(p *pki) bool { return p.isNamedIn(said, l.certificate) })
+	}
 	if l.role.stored == asMD5 && direct.method == "md5" && strings.Contains(said, "stored as MD5: "+l.role.name) {
 		return true
 	}
@@ -301,6 +319,14 @@ func (j *judge) checkHasNamed(r *region, l login, direct verdict) bool {
 		}
 	}
 	return false
+}
+
+func (j *judge) healthShowsDoubt(r *region) bool {
+	if l := j.loaded[r]; !l.doubted {
+		out, _ := j.paxosctl(r, "status", "-o", "json").Output() // it fails because of what it reports
+		l.doubted = strings.Contains(string(out), "changed after the last reload")
+	}
+	return j.loaded[r].doubted
 }
 
 // check returns what quorate check says in a region.
@@ -358,7 +384,7 @@ func general(message string) string { return particulars.ReplaceAllString(messag
 // disagree fails the test. It describes only the first disagreement of each kind.
 func (j *judge) disagree(kind string, server *region, details string) {
 	if j.disagreements[kind]++; j.disagreements[kind] == 1 {
-		j.t.Errorf("round %d: the gateway %s\n%s\n%vquorate check:\n%s", j.round, kind, details, j.loaded[server].rules, j.check(server))
+		j.t.Errorf("round %d: the gateway %s\n%s\n%v%v\nquorate check:\n%s", j.round, kind, details, j.loaded[server].rules, j.pkis, j.check(server))
 	}
 }
 

@@ -58,7 +58,7 @@ func (l login) vary(d dice) login {
 	case 3:
 		l.certificate = certificate{}
 	case 4:
-		l.tls, l.certificate = true, certificate{l.role.name, pick(d, valid, valid, ofBranch, ofClosedBranch, revoked, outdated, foreign, forServers)}
+		l.tls, l.certificate = true, certificate{l.role.name, pick(d, valid, valid, ofBranch, ofClosedBranch, revoked, outdated, foreign, withheld, forServers)}
 	case 5:
 		l.tls, l.certificate = true, certificate{pick(d, "alice", "admin", strings.ToUpper(l.role.name), "svc.corp.example"), valid}
 	case 6:
@@ -107,7 +107,12 @@ func (l login) try(ctx context.Context, ca *authority, port int) (a answer) {
 	}
 	if l.tls { // these clients test the other direction of trust
 		cfg.TLSConfig = &tls.Config{InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.CurveP256},
-			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return ca.get(l.certificate), nil }}
+			GetClientCertificate: func(asked *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+				if own := ca.get(l.certificate); l.certificate.kind != withheld || asked.SupportsCertificate(own) == nil {
+					return own, nil
+				}
+				return &tls.Certificate{}, nil
+			}}
 	}
 	var watched passwordWatch
 	cfg.DialFunc = func(ctx context.Context, _, _ string) (net.Conn, error) {

@@ -125,7 +125,7 @@ func (k *Keeper) look(ctx context.Context) error {
 		}
 		read, err := readConfiguration(ctx, conn)
 		if err == nil {
-			read.AdmitsOthers, err = k.admitsOthers(ctx)
+			err = k.addRules(ctx, read)
 		}
 		if err == nil {
 			k.configured, k.configuration = m.configured, read

@@ -819,9 +819,10 @@ func (x *Verifier) GetDemand() Verifier_Demand {
 // Login proves that the client knows the password.
 type Login struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClientKey     []byte                 `protobuf:"bytes,1,opt,name=client_key,json=clientKey,proto3" json:"client_key,omitempty"` // random if the client has not used SCRAM
-	Password      []byte                 `protobuf:"bytes,2,opt,name=password,proto3" json:"password,omitempty"`                    // only for DEMAND_PASSWORD
-	Accepted      bool                   `protobuf:"varint,3,opt,name=accepted,proto3" json:"accepted,omitempty"`                   // the session has been open before, and moves
+	ClientKey     []byte                 `protobuf:"bytes,1,opt,name=client_key,json=clientKey,proto3" json:"client_key,omitempty"`        // random if the client has not used SCRAM
+	Password      []byte                 `protobuf:"bytes,2,opt,name=password,proto3" json:"password,omitempty"`                           // only for DEMAND_PASSWORD
+	Accepted      bool                   `protobuf:"varint,3,opt,name=accepted,proto3" json:"accepted,omitempty"`                          // the session has been open before, and moves
+	AgeMicros     *int64                 `protobuf:"varint,4,opt,name=age_micros,json=ageMicros,proto3,oneof" json:"age_micros,omitempty"` // of such a session, if it has a password; clocks differ between regions
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -875,6 +876,13 @@ func (x *Login) GetAccepted() bool {
 		return x.Accepted
 	}
 	return false
+}
+
+func (x *Login) GetAgeMicros() int64 {
+	if x != nil && x.AgeMicros != nil {
+		return *x.AgeMicros
+	}
+	return 0
 }
 
 type Opened struct {
@@ -1410,12 +1418,15 @@ const file_gateway_proto_rawDesc = "" +
 	"\x06Demand\x12\x10\n" +
 	"\fDEMAND_SCRAM\x10\x00\x12\x13\n" +
 	"\x0fDEMAND_PASSWORD\x10\x01\x12\x12\n" +
-	"\x0eDEMAND_NOTHING\x10\x02\"^\n" +
+	"\x0eDEMAND_NOTHING\x10\x02\"\x91\x01\n" +
 	"\x05Login\x12\x1d\n" +
 	"\n" +
 	"client_key\x18\x01 \x01(\fR\tclientKey\x12\x1a\n" +
 	"\bpassword\x18\x02 \x01(\fR\bpassword\x12\x1a\n" +
-	"\baccepted\x18\x03 \x01(\bR\baccepted\"\xb8\x01\n" +
+	"\baccepted\x18\x03 \x01(\bR\baccepted\x12\"\n" +
+	"\n" +
+	"age_micros\x18\x04 \x01(\x03H\x00R\tageMicros\x88\x01\x01B\r\n" +
+	"\v_age_micros\"\xb8\x01\n" +
 	"\x06Opened\x12\x1a\n" +
 	"\bgreeting\x18\x01 \x01(\fR\bgreeting\x12\x18\n" +
 	"\aprocess\x18\x02 \x01(\rR\aprocess\x12\x16\n" +
@@ -1538,6 +1549,7 @@ func file_gateway_proto_init() {
 		(*FromServer_Move)(nil),
 		(*FromServer_Advisory)(nil),
 	}
+	file_gateway_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
+	"slices"
 	"strings"
 	"time"
 
@@ -42,6 +44,9 @@ func (h *Server) UnknownRules() error { return h.rules.Unknown() }
 
 // DoubtfulRules names the files of which the server may have loaded another version than this region applies.
 func (h *Server) DoubtfulRules() []string { return h.rules.Doubts() }
+
+// Authorities returns the subjects of the CAs whose clients this region's server accepts.
+func (h *Server) Authorities() [][]byte { return h.rules.Authorities() }
 
 // enforces reports whether a client's own line decides about it. Without a cluster record, the setting can be on
 // while an older gateway still runs. That one names no client, and its clients are not locked out during the upgrade.
@@ -102,26 +107,63 @@ func (a *localAttempt) Demand() routing.Demand {
 	return routing.DemandSCRAM
 }
 
-// addresses lists the ways in which the sidecar tries to open the session.
-func (a *localAttempt) addresses() []pgserver.ClientAddress {
+// way is an address at which the sidecar may open a session.
+type way struct {
+	pgserver.ClientAddress
+	index   int         // in pgserver.Server.ClientAddresses
+	checked *hba.Client // as whom checkOwnLine has let the sidecar pass there; nil: it was not asked yet
+}
+
+// ways yields the addresses in the order in which they are tried. For SCRAM, the one that worked last comes first.
+// For another method, the sidecar's own line shows beforehand where the server would not do what the client needs,
+// and each connection costs the server a process. Such an address comes with that error, and is not to be dialled.
+// Those addresses come last for which only a connection shows the line.
+func (a *localAttempt) ways(ctx context.Context) iter.Seq2[way, error] {
 	all := a.local.db.ClientAddresses()
-	if a.Demand() != routing.DemandSCRAM && !all[0].IsSocket() && a.rules.SocketDir != "" {
-		all = append(all, a.local.db.SocketAddress(a.rules.SocketDir))
+	return func(yield func(way, error) bool) {
+		if a.Demand() == routing.DemandSCRAM {
+			for i, first := 0, int(a.local.way.Load()); i < len(all); i++ {
+				if at := (first + i) % len(all); !yield(way{ClientAddress: all[at], index: at}, nil) {
+					return
+				}
+			}
+			return
+		}
+		if !all[0].IsSocket() && a.rules.SocketDir != "" {
+			all = append(all, a.local.db.SocketAddress(a.rules.SocketDir))
+		}
+		for _, address := range all {
+			if seen, known := address.Foreseen(); known && !yield(way{ClientAddress: address, checked: &seen}, a.checkOwnLine(ctx, seen)) {
+				return
+			}
+		}
+		for _, address := range all {
+			if _, known := address.Foreseen(); !known && !yield(way{ClientAddress: address}, nil) {
+				return
+			}
+		}
 	}
-	return all
 }
 
 // checkOwnLine comes before the sidecar logs in for a client without a SCRAM password. It makes sure that the server
 // will check what the client's line demands, and that no password goes to another directory.
-func (a *localAttempt) checkOwnLine(ctx context.Context, on hba.Client, parameters map[string]string) error {
-	own, err := a.rules.LineOf(ctx, a.local.db.ForLogin, asking(on, parameters))
+func (a *localAttempt) checkOwnLine(ctx context.Context, on hba.Client) error {
+	lines, err := a.rules.LinesOf(ctx, a.local.db.ForLogin, asking(on, a.startup()))
 	switch {
 	case err != nil:
 		return errors.Join(errKeptOut, a.local.undecided(err))
-	case !admission.Carries(own, a.line):
+	case slices.ContainsFunc(lines, func(own *hba.Line) bool { return !admission.Carries(own, a.line) }):
 		return a.noOwnLine()
 	}
 	return nil
+}
+
+// startup returns the client's parameters as the server gets them, without those that the gateway adds.
+func (a *localAttempt) startup() map[string]string {
+	if a.slots != nil {
+		return a.slots.Parameters
+	}
+	return a.request.Parameters
 }
 
 // noOwnLine says that the server does not take the sidecar's connection in the way that the client needs.
@@ -140,15 +182,15 @@ func (a *localAttempt) noOwnLine() error {
 // the one that logs in.
 func (a *localAttempt) checkUnasked(ctx context.Context) error {
 	h := a.local
-	var line *hba.Line
+	var lines []*hba.Line
 	rules, err := h.rules.Current(ctx, a.password.Loaded)
 	if err == nil {
-		line, err = rules.LineOf(ctx, h.db.ForLogin, asking(hba.Client{Address: hba.Loopback}, a.request.Parameters))
+		lines, err = rules.LinesOf(ctx, h.db.ForLogin, asking(hba.Client{Address: hba.Loopback}, a.request.Parameters))
 	}
 	switch {
 	case err != nil:
 		return errors.Join(errKeptOut, h.undecided(err))
-	case line != nil && line.Method == hba.Reject:
+	case slices.ContainsFunc(lines, func(l *hba.Line) bool { return l != nil && l.Method == hba.Reject }):
 		return errors.Join(errKeptOut, refusal.New(refusal.CodeNotAuthorized, "pg_hba.conf of region %s rejects connection for user %q", h.region, a.request.Parameters["user"]))
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -161,6 +162,8 @@ type localAttempt struct {
 
 	rules *admission.Rules
 	line  *hba.Line // the client's own; nil: pg_hba.conf is not enforced
+	// checkEnds is when the server itself gives up on a password that it has got. A directory may wait for a second factor.
+	checkEnds atomic.Pointer[time.Time]
 
 	slots *replicationslots.Admission // nil: the session has the server's own replication slots
 }
@@ -198,7 +201,7 @@ func (a *localAttempt) login(ctx context.Context, proof *routing.Proof) (*sessio
 	case demand == routing.DemandSCRAM && !a.password.Matches(proof.Key), demand == routing.DemandPassword && len(proof.Password) == 0:
 		return nil, refusal.New(refusal.CodePassword, "password authentication failed for user %q", role)
 	case demand == routing.DemandPassword:
-		return a.local.passwords.try(ctx, role, proof.Password, proof.Accepted, open)
+		return a.local.passwords.try(ctx, role, proof, open)
 	}
 	b, err := open()
 	if err == nil && a.line == nil {
@@ -223,7 +226,7 @@ func (a *localAttempt) open(ctx context.Context, proof *routing.Proof) (*session
 		return b, nil
 	}
 	here := ctx
-	ctx, cancel := a.local.whileAnswering(here, openSilent)
+	ctx, cancel := a.local.whileAnswering(here, openSilent, &a.checkEnds)
 	defer cancel()
 	if !a.request.Early { // of these there are few at a time, and a transfer waits for them
 		turn, err := a.local.logins.await(ctx)
@@ -236,20 +239,21 @@ func (a *localAttempt) open(ctx context.Context, proof *routing.Proof) (*session
 			return nil, routing.ErrNotLeading
 		}
 	}
-	addresses := a.addresses()
-	first := int(a.local.way.Load())
-	var failed error
-	for i := range addresses {
-		at := (first + i) % len(addresses)
-		b, err := a.loginAt(ctx, addresses[at], proof)
+	var failed, unfit error
+	for at, why := range a.ways(ctx) {
+		if why != nil {
+			unfit = cmp.Or(unfit, why)
+			continue
+		}
+		b, err := a.loginAt(ctx, at, proof)
 		if isFull(err) && a.local.pool.Clear() > 0 {
-			b, err = a.loginAt(ctx, addresses[at], proof)
+			b, err = a.loginAt(ctx, at, proof)
 		}
 		if err == nil {
 			a.local.pool.lend(a, b)
 			a.tellTag(b, false)
 			if a.Demand() == routing.DemandSCRAM {
-				a.local.way.Store(int32(at))
+				a.local.way.Store(int32(at.index))
 			}
 			if a.request.Writes && !a.request.Early && a.local.AwaitWritable(ctx, a.request.Shard) != nil {
 				b.Close()
@@ -266,7 +270,7 @@ func (a *localAttempt) open(ctx context.Context, proof *routing.Proof) (*session
 			failed = err
 		}
 	}
-	if r := (*refusal.Error)(nil); errors.As(failed, &r) {
+	if r := (*refusal.Error)(nil); errors.As(cmp.Or(failed, unfit), &r) {
 		return nil, r
 	}
 	return nil, a.local.late(here, ctx, failed)
@@ -274,19 +278,20 @@ func (a *localAttempt) open(ctx context.Context, proof *routing.Proof) (*session
 
 // whileAnswering returns a context that ends when the server has answered no log-in for silent,
 // and in any case after openWithin. A busy server, or a machine that holds up the sidecar, makes
-// clients wait and refuses none.
-func (h *Server) whileAnswering(ctx context.Context, silent time.Duration) (context.Context, context.CancelFunc) {
+// clients wait and refuses none. Silence does not count before the time in excused, once that is set.
+func (h *Server) whileAnswering(ctx context.Context, silent time.Duration, excused *atomic.Pointer[time.Time]) (context.Context, context.CancelFunc) {
 	answers := h.answers.Load()
 	return pgserver.WhileAlive(ctx, silent, openWithin, func() bool {
 		before := answers
 		answers = h.answers.Load()
-		return answers != before
+		until := excused.Load()
+		return answers != before || until != nil && time.Now().Before(*until)
 	})
 }
 
 // dial opens a connection to one of the server's addresses for a log-in.
 func (h *Server) dial(ctx context.Context, address pgserver.ClientAddress) (net.Conn, error) {
-	ctx, cancel := h.whileAnswering(ctx, dialSilent)
+	ctx, cancel := h.whileAnswering(ctx, dialSilent, new(atomic.Pointer[time.Time]))
 	defer cancel()
 	conn, err := h.db.DialForClient(ctx, address)
 	if err != nil && ctx.Err() != nil {
@@ -318,13 +323,19 @@ func (h *Server) unanswered(ctx context.Context, err error) *refusal.Error {
 // errKeptOut: pg_hba.conf does not let the role in at this address, whatever it knows.
 var errKeptOut = errors.New("kept out by pg_hba.conf")
 
-func (a *localAttempt) loginAt(ctx context.Context, address pgserver.ClientAddress, proof *routing.Proof) (*session, error) {
-	conn, err := a.local.dial(ctx, address)
+func (a *localAttempt) loginAt(ctx context.Context, address way, proof *routing.Proof) (*session, error) {
+	conn, err := a.local.dial(ctx, address.ClientAddress)
 	if err != nil {
 		return nil, err
 	}
+	if seen := address.SeenAs(conn); a.Demand() != routing.DemandSCRAM && (address.checked == nil || *address.checked != seen) {
+		if err := a.checkOwnLine(ctx, seen); err != nil {
+			conn.Close()
+			return nil, err
+		}
+	}
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Now()) })
-	b, err := a.handshake(ctx, conn, address.SeenAs(conn), proof)
+	b, err := a.handshake(conn, proof)
 	if err == nil && a.line == nil && b.unasked && address.IsSocket() {
 		if err = a.checkUnasked(ctx); err != nil {
 			b.Close()
@@ -402,7 +413,7 @@ func (a *localAttempt) locate(b *session) error {
 }
 
 // handshake logs in on a new connection.
-func (a *localAttempt) handshake(ctx context.Context, conn net.Conn, seen hba.Client, proof *routing.Proof) (*session, error) {
+func (a *localAttempt) handshake(conn net.Conn, proof *routing.Proof) (*session, error) {
 	send := func(m pgproto3.FrontendMessage) error {
 		b, err := m.Encode(nil)
 		if err == nil {
@@ -420,11 +431,6 @@ func (a *localAttempt) handshake(ctx context.Context, conn net.Conn, seen hba.Cl
 	}
 	parameters, tag := a.tagged(parameters)
 	parameters, level := a.leveled(a.addressed(parameters))
-	if a.Demand() != routing.DemandSCRAM {
-		if err := a.checkOwnLine(ctx, seen, parameters); err != nil {
-			return nil, err
-		}
-	}
 	if err := send(&pgproto3.StartupMessage{ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: parameters}); err != nil {
 		return nil, err
 	}
@@ -514,6 +520,7 @@ func (a *localAttempt) authenticateOtherwise(body []byte, first bool, proof *rou
 	}
 	switch kind, due := binary.BigEndian.Uint32(body), first && a.Demand() == routing.DemandPassword; {
 	case kind == pgproto3.AuthTypeCleartextPassword && due:
+		a.checkEnds.Store(new(time.Now().Add(a.rules.AuthenticationTimeout)))
 		return send(&pgproto3.PasswordMessage{Password: string(proof.Password)})
 	case kind == pgproto3.AuthTypeOk && !due:
 		return nil

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/routing"
 )
 
 const (
@@ -21,6 +22,7 @@ const (
 
 // passwords keeps the sessions that move here from locking an account. If a password was changed since they logged
 // in, a directory would count a failure for each of them. So one goes first, and the others share its refusal.
+// The server gives the same refusal while its directory is down, so that says nothing about a session that logged in later.
 type passwords struct {
 	mu     sync.Mutex
 	secret []byte
@@ -35,9 +37,10 @@ type trial struct {
 	refused error     // that answer; nil: the server has accepted the password
 }
 
-// try opens a session by login. moves says that the session has been open elsewhere, and that no client has just typed the password.
-func (p *passwords) try(ctx context.Context, role string, password []byte, moves bool, login func() (*session, error)) (*session, error) {
-	t, done := p.trialOf(role, password, moves)
+// try opens a session by login. One that was accepted before moves, and no client has just typed its password.
+func (p *passwords) try(ctx context.Context, role string, proof *routing.Proof, login func() (*session, error)) (*session, error) {
+	moves := proof.Accepted
+	t, done := p.trialOf(role, proof.Password, moves)
 	defer done()
 	if moves {
 		select {
@@ -48,12 +51,12 @@ func (p *passwords) try(ctx context.Context, role string, password []byte, moves
 		pass := sync.OnceFunc(func() { <-t.turn })
 		defer pass()
 		p.mu.Lock()
-		refused, age := t.refused, time.Since(t.at)
+		refused, at := t.refused, t.at
 		p.mu.Unlock()
-		if refused != nil && age < refusedFor {
+		if refused != nil && time.Since(at) < refusedFor && proof.AcceptedAt.Before(at) {
 			return nil, refused
 		}
-		if age < acceptedFor {
+		if refused == nil && time.Since(at) < acceptedFor {
 			pass()
 		}
 	}

@@ -21,7 +21,7 @@ import (
 	"quorate/sidecar/gateway/results"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/host/config"
-	"quorate/sidecar/postgres/admission"
+	"quorate/sidecar/postgres/admission/inforce"
 	"quorate/sidecar/postgres/clients"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/postgres/pgwire"
@@ -56,7 +56,7 @@ type Server struct {
 	leaders *routing.Leaders
 	prober  *probing.Prober
 	log     *slog.Logger
-	rules   *admission.Keeper
+	rules   *inforce.Keeper
 	recent  refusal.Recent // why a role that exists cannot log in, or nobody can
 
 	cancelClient func(context.Context, pgwire.CancelKey) bool
@@ -90,7 +90,7 @@ func New(cfg Config) *Server {
 		cancelClient: cfg.CancelClient, fresh: cfg.Fresh, routines: cfg.Routines, earlyCommits: earlycommit.New(cfg.Region.DataDir, cfg.Registry, cfg.Logger),
 		clients: leaderClients{all: map[*leaderClient]bool{}, moving: map[string]*moving{}},
 		inDoubt: newInDoubtTransactions(), logins: make(queue, loginsMax), pool: cfg.Pool}
-	h.rules = admission.NewKeeper(cfg.Database, cfg.Region.DataDir, cfg.Logger)
+	h.rules = inforce.NewKeeper(cfg.Database, cfg.Region.DataDir, cfg.Logger)
 	h.carried = prometheus.NewGauge(prometheus.GaugeOpts{Name: "quorate_gateway_peer_sessions",
 		Help: "Sessions with this region's PostgreSQL whose clients are connected to other regions' gateways."})
 	cfg.Registry.MustRegister(h.carried)

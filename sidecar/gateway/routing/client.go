@@ -2,6 +2,7 @@ package routing
 
 import (
 	"net/netip"
+	"time"
 
 	"quorate/sidecar/cluster/sidecarpb"
 )
@@ -37,7 +38,17 @@ const (
 // Proof is what a client has given for its login. Its session keeps it in memory, to be opened again in another region.
 type Proof struct {
 	// Key is the ClientKey of SCRAM, and random after another method. It also seals the session's results in the log.
-	Key      []byte
-	Password []byte // nil unless a region has demanded it
-	Accepted bool   // a server has opened a session with it before
+	Key        []byte
+	Password   []byte    // nil unless a region has demanded it
+	Accepted   bool      // a server has opened a session with it before
+	AcceptedAt time.Time // when that was, by this machine's clock; zero: not known
+}
+
+// DecodeProof takes a message that may be nil.
+func DecodeProof(m *sidecarpb.Login) *Proof {
+	p := &Proof{Key: m.GetClientKey(), Password: m.GetPassword(), Accepted: m.GetAccepted()}
+	if p.Accepted && m.AgeMicros != nil {
+		p.AcceptedAt = time.Now().Add(-time.Duration(m.GetAgeMicros()) * time.Microsecond)
+	}
+	return p
 }

@@ -81,6 +81,9 @@ func (a *remoteAttempt) Login(ctx context.Context, proof *Proof) (*Backend, erro
 	login := &sidecarpb.Login{ClientKey: proof.Key, Accepted: proof.Accepted}
 	if a.demand == DemandPassword {
 		login.Password = proof.Password
+		if proof.Accepted {
+			login.AgeMicros = new(time.Since(proof.AcceptedAt).Microseconds())
+		}
 	}
 	_ = a.stream.Send(&sidecarpb.ToServer{Part: &sidecarpb.ToServer_Login{Login: login}}) // Recv tells why it failed
 	answer, err := a.stream.Recv()

@@ -1,13 +1,13 @@
 package admission
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-
+	"quorate/sidecar/postgres/clientcert"
 	"quorate/sidecar/postgres/hba"
 )
 
@@ -26,8 +26,41 @@ const connectDirectly = "Connect to the PostgreSQL servers themselves, with all 
 // Decide returns the line of a client that may go on to prove its password, if the line asks for one. certificates is
 // the chain that the client has presented. An error other than a *Refusal says that nothing could be decided now.
 func (r *Rules) Decide(ctx context.Context, session Session, c hba.Client, certificates [][]byte) (*hba.Line, error) {
-	facts := newFacts(ctx, session)
-	line, err := r.First(c, facts)
+	facts := NewFacts(ctx, session)
+	var first *hba.Line
+	for _, version := range r.versionsOfLines() {
+		line, err := lineOf(version, c, facts)
+		if err == nil {
+			err = r.checkCertificate(facts, line, c.Role, certificates)
+		}
+		if first = cmp.Or(first, line); err == nil && !first.AsksTheSameAs(line) {
+			err = &Refusal{Message: "two versions of pg_hba.conf ask for different methods for " + describe(c)}
+		}
+		if refused, is := errors.AsType[*Refusal](err); is && r.inDoubt() {
+			refused.Hint = "The server's files changed just after its last reload, so the gateway admits only whom each version admits. Reload the server."
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return first, nil
+}
+
+func (r *Rules) inDoubt() bool {
+	return len(r.others.Lines)+len(r.others.Mappings)+len(r.others.Authorities) > 0
+}
+
+func (r *Rules) versionsOfLines() []*hba.Rules {
+	all := []*hba.Rules{&r.Rules}
+	for _, lines := range r.others.Lines {
+		all = append(all, &hba.Rules{Lines: lines, Patterns: r.Patterns})
+	}
+	return all
+}
+
+// lineOf returns a client's line, unless that refuses it or the gateway cannot follow it.
+func lineOf(rules *hba.Rules, c hba.Client, facts *Facts) (*hba.Line, error) {
+	line, err := rules.First(c, facts)
 	switch {
 	case err != nil:
 		return nil, undecided(err)
@@ -44,9 +77,6 @@ func (r *Rules) Decide(ctx context.Context, session Session, c hba.Client, certi
 	case line.Method.TakesPassword() && !c.TLS:
 		return nil, &Refusal{Message: fmt.Sprintf("%s asks for the method %s, and the gateway takes a password only over TLS", line.Place, line.Method),
 			Hint: "Connect with sslmode=verify-full."}
-	}
-	if err := r.checkCertificate(facts, line, c.Role, certificates); err != nil {
-		return nil, err
 	}
 	return line, nil
 }
@@ -70,51 +100,53 @@ func describe(c hba.Client) string {
 }
 
 // checkCertificate also refuses a bad certificate that the line does not ask for, as the server's handshake would.
-func (r *Rules) checkCertificate(facts *facts, line *hba.Line, role string, certificates [][]byte) error {
+func (r *Rules) checkCertificate(facts *Facts, line *hba.Line, role string, certificates [][]byte) error {
 	const required = "connection requires a valid client certificate"
-	switch hasAuthority := len(r.Authority.Certificates) > 0; {
-	case line.ClientCert == "" && (!hasAuthority || len(certificates) == 0):
-		return nil
-	case !hasAuthority:
-		return &Refusal{Message: "client certificates can only be checked if a root certificate store is available", Reason: "The server needs ssl and ssl_ca_file."}
-	case len(certificates) == 0:
-		return &Refusal{Message: required}
-	}
-	inDir, err := r.Authority.readDir(facts.ctx, facts.session)
-	if err != nil {
-		return fmt.Errorf("read ssl_crl_dir: %w", err)
-	}
-	holder, err := r.Authority.verify(certificates, inDir, time.Now())
-	if err != nil {
-		return &Refusal{Message: required, Reason: fmt.Sprintf("The certificate is not accepted: %v.", err)}
+	var holder string
+	for _, v := range r.verifiers {
+		switch {
+		case line.ClientCert == "" && (!v.Asks() || len(certificates) == 0):
+			continue
+		case !v.Asks():
+			return &Refusal{Message: "client certificates can only be checked if a root certificate store is available", Reason: "The server needs ssl and ssl_ca_file."}
+		case len(certificates) == 0:
+			return &Refusal{Message: required}
+		}
+		var err error
+		holder, err = v.Verify(certificates, facts.Dir, time.Now())
+		if _, unread := errors.AsType[*clientcert.DirError](err); unread {
+			return err
+		} else if err != nil {
+			return &Refusal{Message: required, Reason: fmt.Sprintf("The certificate is not accepted: %v.", err)}
+		}
 	}
 	if line.ClientCert != hba.VerifyFull {
 		return nil
 	}
-	switch maps, err := r.Maps(line.Map, holder, role, facts); {
-	case err != nil:
-		return undecided(err)
-	case !maps || holder == "":
-		return &Refusal{Message: fmt.Sprintf(`certificate authentication failed for user "%s"`, role), Reason: fmt.Sprintf("The certificate is that of %q.", holder)}
+	for _, mappings := range append([][]hba.Mapping{r.Mappings}, r.others.Mappings...) {
+		version := hba.Rules{Mappings: mappings, Patterns: r.Patterns}
+		switch maps, err := version.Maps(line.Map, holder, role, facts); {
+		case err != nil:
+			return undecided(err)
+		case !maps || holder == "":
+			return &Refusal{Message: fmt.Sprintf(`certificate authentication failed for user "%s"`, role), Reason: fmt.Sprintf("The certificate is that of %q.", holder)}
+		}
 	}
 	return nil
 }
 
-// readDir returns the files of RevocationDir that OpenSSL would find by their names.
-func (a *Authority) readDir(ctx context.Context, session Session) (text []byte, err error) {
-	if a.RevocationDir == "" {
-		return nil, nil
+// LinesOf returns the line that the server takes for a connection of the sidecar, in each version of the file. An
+// element is nil if that version has no such line.
+func (r *Rules) LinesOf(ctx context.Context, session Session, own hba.Client) (lines []*hba.Line, err error) {
+	facts := NewFacts(ctx, session)
+	for _, version := range r.versionsOfLines() {
+		line, err := version.First(own, facts)
+		if err != nil {
+			return nil, err
+		}
+		lines = append(lines, line)
 	}
-	err = session(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		return conn.QueryRow(ctx, `SELECT string_agg(pg_read_binary_file($1 || '/' || name), '\x0a')
-			FROM pg_ls_dir($1, true, false) name WHERE name ~ '^[0-9a-f]{8}[.]r[0-9]+$'`, a.RevocationDir).Scan(&text)
-	})
-	return text, err
-}
-
-// LineOf returns the line that the server takes for a connection of the sidecar; nil if there is none.
-func (r *Rules) LineOf(ctx context.Context, session Session, own hba.Client) (*hba.Line, error) {
-	return r.First(own, newFacts(ctx, session))
+	return lines, nil
 }
 
 // Carries reports whether the sidecar may open the session of a client that has no SCRAM password to show, on a

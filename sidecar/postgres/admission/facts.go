@@ -26,8 +26,8 @@ func On(conn *pgx.Conn) Session {
 	return func(ctx context.Context, f func(context.Context, *pgx.Conn) error) error { return f(ctx, conn) }
 }
 
-// facts implements hba.Facts for one decision, and asks nothing twice.
-type facts struct {
+// Facts implements hba.Facts for one decision, and asks nothing twice.
+type Facts struct {
 	ctx     context.Context
 	session Session
 
@@ -46,12 +46,13 @@ type hostName struct {
 	err  error
 }
 
-func newFacts(ctx context.Context, session Session) *facts {
-	return &facts{ctx: ctx, session: session, groups: map[string][]string{}, matches: map[[2]string]match{}, names: map[netip.Addr]hostName{}}
+// NewFacts returns Facts that ask a server until ctx ends.
+func NewFacts(ctx context.Context, session Session) *Facts {
+	return &Facts{ctx: ctx, session: session, groups: map[string][]string{}, matches: map[[2]string]match{}, names: map[netip.Addr]hostName{}}
 }
 
 // IsMember does not use pg_has_role, for which a superuser is a member of every role.
-func (f *facts) IsMember(role, group string) (bool, error) {
+func (f *Facts) IsMember(role, group string) (bool, error) {
 	if !utf8.ValidString(role) { // a long name was cut within a character
 		return false, nil
 	}
@@ -72,7 +73,7 @@ func (f *facts) IsMember(role, group string) (bool, error) {
 
 // Match lets the server apply the pattern, because no other engine has the same syntax. During a login the server knows
 // no encoding yet, and takes each byte for a character, as LATIN1 does.
-func (f *facts) Match(pattern, text string) (bool, *string, error) {
+func (f *Facts) Match(pattern, text string) (bool, *string, error) {
 	m, known := f.matches[[2]string{pattern, text}]
 	if !known {
 		var first []byte
@@ -93,7 +94,8 @@ func (f *facts) Match(pattern, text string) (bool, *string, error) {
 	return m.matches, m.first, nil
 }
 
-func (f *facts) HostName(address netip.Addr) (string, error) {
+// HostName implements hba.Facts.
+func (f *Facts) HostName(address netip.Addr) (string, error) {
 	found, known := f.names[address]
 	if !known {
 		found.name, found.err = resolve(f.ctx, address)
@@ -121,7 +123,21 @@ func resolve(ctx context.Context, address netip.Addr) (string, error) {
 	return strings.TrimSuffix(names[0], "."), nil
 }
 
-func (f *facts) Interfaces() (own []netip.Prefix, err error) {
+// Dir is a clientcert.Dir that reads through the server.
+func (f *Facts) Dir(path, pattern string) (map[string][]byte, error) {
+	files := map[string][]byte{}
+	return files, f.session(f.ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		rows, _ := conn.Query(ctx, `SELECT name, pg_read_binary_file($1 || '/' || name) FROM pg_ls_dir($1, true, false) name
+			WHERE CASE WHEN name ~ $2 THEN NOT (pg_stat_file($1 || '/' || name, true)).isdir END`, path, pattern) // ForEachRow returns the error.
+		var name string
+		var text []byte
+		_, err := pgx.ForEachRow(rows, []any{&name, &text}, func() error { files[name] = text; return nil })
+		return err
+	})
+}
+
+// Interfaces implements hba.Facts.
+func (f *Facts) Interfaces() (own []netip.Prefix, err error) {
 	addresses, err := net.InterfaceAddrs()
 	for _, a := range addresses {
 		if p, err := netip.ParsePrefix(a.String()); err == nil {

@@ -77,8 +77,12 @@ func (r *Rules) First(c Client, facts Facts) (*Line, error) {
 
 // demandsOtherThan reports whether a client has to prove something else under one line than under the other.
 func (l *Line) demandsOtherThan(other *Line) bool {
-	sameMethod := l.Method == other.Method || l.Method.TakesSCRAM() && other.Method.TakesSCRAM()
-	return !sameMethod || l.ClientCert != other.ClientCert || l.Map != other.Map || l.Options != other.Options || l.ByDN != other.ByDN
+	return !l.AsksTheSameAs(other) || l.ClientCert != other.ClientCert || l.Map != other.Map || l.ByDN != other.ByDN
+}
+
+// AsksTheSameAs reports whether two lines check the same password in the same way, or both ask for none.
+func (l *Line) AsksTheSameAs(other *Line) bool {
+	return (l.Method == other.Method || l.Method.TakesSCRAM() && other.Method.TakesSCRAM()) && l.Options == other.Options
 }
 
 // every reports whether all tests hold. One that does not hold settles that, even if another has failed.

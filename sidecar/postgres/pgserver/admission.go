@@ -2,8 +2,12 @@ package pgserver
 
 import (
 	"context"
+	"crypto/tls"
+	"errors"
 	"net"
+	"net/netip"
 	"os/user"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -12,6 +16,8 @@ import (
 	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
 	"quorate/sidecar/postgres/admission"
+	"quorate/sidecar/postgres/admission/advice"
+	"quorate/sidecar/postgres/admission/serverfiles"
 	"quorate/sidecar/postgres/hba"
 	"quorate/sidecar/postgres/pgserver/purpose"
 )
@@ -42,6 +48,32 @@ func (db *Server) LoadedAt(ctx context.Context) (at time.Time, err error) {
 	return at, err
 }
 
+// Handshake returns what the server shows of its TLS configuration to a client without a certificate.
+func (db *Server) Handshake(ctx context.Context) (shown serverfiles.Handshake, err error) {
+	ctx, cancel := forLookup(ctx)
+	defer cancel()
+	addresses := db.ClientAddresses()
+	tcp := slices.IndexFunc(addresses, func(a ClientAddress) bool { return !a.IsSocket() })
+	if tcp < 0 {
+		return shown, errors.New("postgres.dsn has no TCP address")
+	}
+	a := addresses[tcp]
+	a.direct, a.encryption = false, &tls.Config{InsecureSkipVerify: true, // nothing is sent over this connection
+		GetClientCertificate: func(asked *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			shown.Authorities = asked.AcceptableCAs
+			return &tls.Certificate{}, nil
+		}}
+	conn, err := db.DialForClient(ctx, a)
+	if errors.Is(err, errNoTLS) {
+		return shown, nil
+	} else if err != nil {
+		return shown, err
+	}
+	defer conn.Close()
+	shown.Certificate = conn.(*tls.Conn).ConnectionState().PeerCertificates[0].Raw
+	return shown, nil
+}
+
 // SocketAddress returns the way to the server through its Unix socket in a directory.
 func (db *Server) SocketAddress(dir string) (a ClientAddress) {
 	a.network, a.address = pgconn.NetworkAddress(dir, db.base.Port)
@@ -50,6 +82,17 @@ func (db *Server) SocketAddress(dir string) (a ClientAddress) {
 
 // IsSocket reports whether the address is that of a Unix socket.
 func (a ClientAddress) IsSocket() bool { return a.network == "unix" }
+
+// Foreseen returns what SeenAs will, if that is known without a connection.
+func (a ClientAddress) Foreseen() (seen hba.Client, known bool) {
+	seen.TLS = a.encryption != nil
+	if a.IsSocket() {
+		return seen, true
+	}
+	to, _ := netip.ParseAddrPort(a.address) // stays invalid for a host's name
+	seen.Address = to.Addr()
+	return seen, seen.Address == hba.Loopback || seen.Address == netip.IPv6Loopback()
+}
 
 // SeenAs returns the address and the encryption that pg_hba.conf sees of a connection to this address.
 func (a ClientAddress) SeenAs(conn net.Conn) hba.Client {
@@ -60,7 +103,7 @@ func (a ClientAddress) SeenAs(conn net.Conn) hba.Client {
 	return seen
 }
 
-// AdmissionProblems is admission.Problems with the ways that lead to this server now.
+// AdmissionProblems is advice.Problems with the ways that lead to this server now.
 func (db *Server) AdmissionProblems(ctx context.Context, conn *pgx.Conn, s admission.Setup) ([]preflight.Problem, error) {
 	for _, address := range db.ClientAddresses() {
 		within, cancel := context.WithTimeout(ctx, lookupSilent)
@@ -74,5 +117,5 @@ func (db *Server) AdmissionProblems(ctx context.Context, conn *pgx.Conn, s admis
 	if own, err := user.Current(); err == nil && own.Uid != "0" {
 		s.SystemUser = own.Username
 	}
-	return admission.Problems(ctx, conn, s)
+	return advice.Problems(ctx, conn, s)
 }

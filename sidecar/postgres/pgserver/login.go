@@ -251,6 +251,8 @@ func (db *Server) DialForClient(ctx context.Context, a ClientAddress) (net.Conn,
 	return encrypted, nil
 }
 
+var errNoTLS = errors.New("the server refuses TLS")
+
 // sslRequest asks the server to begin TLS, which it answers with one byte.
 var sslRequest = []byte{0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f}
 
@@ -266,7 +268,7 @@ func (a ClientAddress) encrypt(ctx context.Context, conn net.Conn) (net.Conn, er
 			return nil, err
 		}
 		if answer[0] != 'S' {
-			return nil, errors.New("the server refuses TLS")
+			return nil, errNoTLS
 		}
 	}
 	encrypted := tls.Client(conn, a.encryption)

@@ -210,6 +210,7 @@ type Profile struct {
 	Intended      []string               `protobuf:"bytes,10,rep,name=intended,proto3" json:"intended,omitempty"`                                                                              // postgres.intended_differences
 	AdmitsOthers  *bool                  `protobuf:"varint,11,opt,name=admits_others,json=admitsOthers,proto3,oneof" json:"admits_others,omitempty"`                                           // the pg_hba.conf in force admits another machine; older sidecars do not say
 	Hardening     map[string]*Facts      `protobuf:"bytes,12,rep,name=hardening,proto3" json:"hardening,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`  // by topic; a release that does not read a topic leaves it out
+	Authorities   [][]byte               `protobuf:"bytes,13,rep,name=authorities,proto3" json:"authorities,omitempty"`                                                                        // the subjects of the CAs whose clients the server accepts, as DER
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -324,6 +325,13 @@ func (x *Profile) GetAdmitsOthers() bool {
 func (x *Profile) GetHardening() map[string]*Facts {
 	if x != nil {
 		return x.Hardening
+	}
+	return nil
+}
+
+func (x *Profile) GetAuthorities() [][]byte {
+	if x != nil {
+		return x.Authorities
 	}
 	return nil
 }
@@ -579,7 +587,7 @@ const file_profile_proto_rawDesc = "" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x12\n" +
 	"\x04hint\x18\x03 \x01(\tR\x04hint\"\x0e\n" +
-	"\fWatchRequest\"\xc4\x05\n" +
+	"\fWatchRequest\"\xe6\x05\n" +
 	"\aProfile\x12\x14\n" +
 	"\x05major\x18\x01 \x01(\rR\x05major\x124\n" +
 	"\bsettings\x18\x02 \x03(\v2\x18.quorate.profile.SettingR\bsettings\x12!\n" +
@@ -595,7 +603,8 @@ const file_profile_proto_rawDesc = "" +
 	"\bintended\x18\n" +
 	" \x03(\tR\bintended\x12(\n" +
 	"\radmits_others\x18\v \x01(\bH\x00R\fadmitsOthers\x88\x01\x01\x12E\n" +
-	"\thardening\x18\f \x03(\v2'.quorate.profile.Profile.HardeningEntryR\thardening\x1a=\n" +
+	"\thardening\x18\f \x03(\v2'.quorate.profile.Profile.HardeningEntryR\thardening\x12 \n" +
+	"\vauthorities\x18\r \x03(\fR\vauthorities\x1a=\n" +
 	"\x0fCollationsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aT\n" +

@@ -40,9 +40,10 @@ type Config struct {
 	Backend    admin.Backend
 	Gatherer   prometheus.Gatherer // what /metrics serves
 	Logger     *slog.Logger
-	Register   func(*grpc.Server) // registers further services; may be nil
-	Record     Recorder           // may be nil
-	Console    http.Handler       // serves what is below admin.ConsolePath; may be nil
+	Register   func(*grpc.Server)              // registers further services; may be nil
+	Record     Recorder                        // may be nil
+	Balancers  func(net.Listener) net.Listener // wraps the listener of Probes; may be nil
+	Console    http.Handler                    // serves what is below admin.ConsolePath; may be nil
 }
 
 func (c Config) validate() error {
@@ -142,7 +143,11 @@ func (s *Server) Run(ctx context.Context) error {
 		return s.serve(gctx, listener, all)
 	})
 	if s.probes != nil {
-		g.Go(func() error { return s.serve(gctx, credentials.Guard(s.probes), probesOf(pages)) })
+		probes := s.probes
+		if s.cfg.Balancers != nil {
+			probes = s.cfg.Balancers(probes)
+		}
+		g.Go(func() error { return s.serve(gctx, credentials.Guard(probes), probesOf(pages)) })
 	}
 	return g.Wait()
 }

@@ -1,14 +1,12 @@
-package admission
+package serverfiles
 
 import (
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -139,23 +137,4 @@ func quotedKeywords(words []string) (keywords []string) {
 		}
 	}
 	return keywords
-}
-
-// lastChange returns when the newest of some files was changed. It takes the time of the inode, because rsync and
-// package managers give a new file an old time of modification. A time in the future says nothing.
-func lastChange(ctx context.Context, conn *pgx.Conn, paths []string) (last time.Time, err error) {
-	rows, _ := conn.Query(ctx, "SELECT path, f.change FROM unnest($1::text[]) path, pg_stat_file(path, true) f WHERE f.change <= clock_timestamp()", paths)
-	var path string
-	var changed time.Time
-	_, err = pgx.ForEachRow(rows, []any{&path, &changed}, func() error {
-		// The server tells only the second. The sidecar learns the rest if it sees the same file.
-		if info, err := os.Stat(path); err == nil && info.ModTime().Unix() == changed.Unix() {
-			changed = info.ModTime()
-		}
-		if changed.After(last) {
-			last = changed
-		}
-		return nil
-	})
-	return last, err
 }

@@ -1,4 +1,7 @@
-package admission
+// Package advice tells an operator which lines, CAs and revocation lists of a server the gateway does not uphold, and
+// what to change. It judges what the files say now. Its fixes never let the sidecar vouch for a superuser, and they
+// either keep the logins that work today or name those that would change.
+package advice
 
 import (
 	"context"
@@ -6,10 +9,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/preflight"
+	"quorate/sidecar/postgres/admission"
+	"quorate/sidecar/postgres/clientcert"
 	"quorate/sidecar/postgres/hba"
 )
 
@@ -20,47 +26,28 @@ const (
 )
 
 const (
-	guide = "docs/guides/security.md#pg_hbaconf"
+	guide             = "docs/guides/security.md#pg_hbaconf"
+	certificatesGuide = "docs/guides/security.md#client-certificates"
 	// namesMax bounds the lines or roles that one problem lists.
 	namesMax = 20
 )
 
-// Read returns what the server's files say now. It fails if the server would not load pg_hba.conf.
-func Read(ctx context.Context, conn *pgx.Conn) (*Rules, error) {
-	files, err := read(ctx, conn)
-	if err != nil {
-		return nil, err
-	}
-	if files.lines.fault != nil {
-		return nil, &UnknownError{files.lines.fault}
-	}
-	return &files.Rules, nil
-}
-
-// Setup is how a region's gateway is configured.
-type Setup struct {
-	Enforced bool // enforce_pg_hba
-	Exposed  bool // other machines can reach the gateway
-	// Passwords asks for the roles too that a line admits, and that cannot use the gateway because they have no SCRAM password.
-	Passwords bool
-	// Ways has the address and TLS of each way in which the sidecar reaches its server with a SCRAM password. The first is its own.
-	Ways []hba.Client
-	// SystemUser is the user of the operating system as whom the sidecar runs.
-	SystemUser string
-}
-
 // Problems names the lines that the gateway does not uphold, and those whose clients cannot log in through it. It
 // says nothing about a file with an error, which package preflight reports.
-func Problems(ctx context.Context, conn *pgx.Conn, s Setup) ([]preflight.Problem, error) {
-	rules, err := Read(ctx, conn)
-	if _, unknown := errors.AsType[*UnknownError](err); unknown {
+func Problems(ctx context.Context, conn *pgx.Conn, s admission.Setup) ([]preflight.Problem, error) {
+	rules, err := admission.Read(ctx, conn)
+	if _, unknown := errors.AsType[*admission.UnknownError](err); unknown {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read pg_hba.conf: %w", err)
 	}
-	found := slices.Concat(rules.notUpheld(s), rules.unsupported(s))
-	more, err := rules.survey(ctx, conn, s)
+	found := slices.Concat(notUpheld(rules, s), unsupported(rules, s))
+	facts := admission.NewFacts(ctx, admission.On(conn))
+	if s.Enforced {
+		found = append(found, unjudgedCertificates(rules, facts)...)
+	}
+	more, err := tryRoles(ctx, conn, rules, facts, s)
 	if err != nil {
 		return found, fmt.Errorf("try pg_hba.conf with the server's roles: %w", err)
 	}
@@ -68,7 +55,7 @@ func Problems(ctx context.Context, conn *pgx.Conn, s Setup) ([]preflight.Problem
 }
 
 // notUpheld says what has no effect at the gateway while the setting is off.
-func (r *Rules) notUpheld(s Setup) []preflight.Problem {
+func notUpheld(r *admission.Rules, s admission.Setup) []preflight.Problem {
 	var places []string
 	for _, l := range r.Lines {
 		plain := l.Method == hba.Reject || l.Method.TakesSCRAM() && l.ClientCert == ""
@@ -91,7 +78,7 @@ func (r *Rules) notUpheld(s Setup) []preflight.Problem {
 }
 
 // unsupported names the lines at which the gateway refuses a client whom the server may admit.
-func (r *Rules) unsupported(s Setup) (found []preflight.Problem) {
+func unsupported(r *admission.Rules, s admission.Setup) (found []preflight.Problem) {
 	add := func(place, text, mend string) {
 		found = append(found, preflight.Problem{Name: problemLine, Text: place + " " + text, Mend: mend})
 	}
@@ -117,27 +104,24 @@ func (r *Rules) unsupported(s Setup) (found []preflight.Problem) {
 	return found
 }
 
+// unjudgedCertificates names the CAs and lists whose clients the gateway refuses although the server may admit them.
+func unjudgedCertificates(r *admission.Rules, facts *admission.Facts) []preflight.Problem {
+	gaps, err := clientcert.NewVerifier(r.Authority).Gaps(facts.Dir, time.Now())
+	switch {
+	case err != nil:
+		return []preflight.Problem{{Name: problemLine, Text: fmt.Sprintf("the gateway may refuse every client with a certificate, because it cannot %v", err),
+			Mend: "let the server's user read that directory and its files"}}
+	case len(gaps) > 0:
+		return []preflight.Problem{{Name: problemLine, Text: "the gateway refuses the clients of some CAs, by what it finds in ssl_ca_file and the revocation lists: " + some(gaps),
+			Mend: "replace that certificate or list, or let these clients connect to the servers directly (" + certificatesGuide + ")"}}
+	}
+	return nil
+}
+
 // some lists the first few of many names.
 func some(names []string) string {
 	if len(names) > namesMax {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:namesMax], ", "), len(names)-namesMax)
 	}
 	return strings.Join(names, ", ")
-}
-
-// Shared returns the lines that concern the clients of gateways, and that each region should therefore have. mappings
-// has the lines of pg_ident.conf to which they refer.
-func (r *Rules) Shared() (lines, mappings []string) {
-	used := map[string]bool{}
-	for _, l := range r.Lines {
-		if l.IsForOthers() || !l.Method.TakesSCRAM() && (l.Method != hba.Peer || l.Map != "") {
-			lines, used[l.Map] = append(lines, l.String()), true
-		}
-	}
-	for _, m := range r.Mappings {
-		if used[m.Map] {
-			mappings = append(mappings, m.String())
-		}
-	}
-	return lines, mappings
 }

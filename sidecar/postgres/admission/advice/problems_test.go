@@ -1,17 +1,15 @@
-package admission
+package advice
 
 import (
-	"context"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/postgres/admission"
 	"quorate/sidecar/postgres/hba"
 )
 
@@ -60,7 +58,7 @@ func TestProblems(t *testing.T) {
 		{name: "another directory", file: "local app billing " + ldap + "2\n" + debian + "host app billing all " + ldap, want: "line 8 admits roles that cannot log in"},
 	} {
 		write(tc.file)
-		problems, err := Problems(t.Context(), conn, Setup{Enforced: !tc.off, Exposed: true, Passwords: true, SystemUser: "postgres", Ways: []hba.Client{{}, {Address: hba.Loopback}}})
+		problems, err := Problems(t.Context(), conn, admission.Setup{Enforced: !tc.off, Exposed: true, Passwords: true, SystemUser: "postgres", Ways: []hba.Client{{}, {Address: hba.Loopback}}})
 		var got string
 		for _, p := range problems {
 			got += p.String() + "\n"
@@ -71,45 +69,36 @@ func TestProblems(t *testing.T) {
 	}
 	postgrestest.Exec(t, conn, "SET password_encryption = md5", "CREATE ROLE dated LOGIN PASSWORD 'secret'")
 	write(debian + "host app dated all md5")
-	problems, err := Problems(t.Context(), conn, Setup{Enforced: true, Passwords: true, Ways: []hba.Client{{Address: hba.Loopback}}})
+	problems, err := Problems(t.Context(), conn, admission.Setup{Enforced: true, Passwords: true, Ways: []hba.Client{{Address: hba.Loopback}}})
 	if err != nil || len(problems) != 1 || !strings.Contains(problems[0].Text, "stored as MD5: dated") {
 		t.Errorf("beside a role with an MD5 password the problems are %v: %v", problems, err)
 	}
 }
 
-// reloaded is a server that has loaded its files at a time.
-type reloaded struct {
-	conn *pgx.Conn
-	at   time.Time
-}
-
-func (r *reloaded) LoadedAt(context.Context) (time.Time, error) { return r.at, nil }
-
-func (r *reloaded) ForLogin(ctx context.Context, f func(context.Context, *pgx.Conn) error) error {
-	return f(ctx, r.conn)
-}
-
-func TestTheCopyOutlastsARestart(t *testing.T) {
+func TestFixesKeepSuperusersOutAndLocalLoginsWorking(t *testing.T) {
 	conn, write := editable(t)
-	server, dir := &reloaded{conn: conn}, t.TempDir()
-	restart := func() (*Rules, error) {
-		return NewKeeper(server, dir, slog.New(slog.DiscardHandler)).Renew(t.Context())
-	}
-	write(debian + "host all all 10.9.0.0/24 ldap ldapserver=dir ldapbasedn=x ldapbinddn=me ldapbindpasswd=hush")
-	if _, err := restart(); err == nil {
-		t.Error("a file that the server has not loaded counts")
-	}
-	server.at = time.Now().Add(time.Hour)
-	for _, next := range []string{debian + "host all", "", debian} {
-		if rules, err := restart(); err != nil || !rules.AdmitsOthers() {
-			t.Fatalf("the rules are %+v: %v", rules, err)
+	postgrestest.Exec(t, conn, "CREATE ROLE dba LOGIN SUPERUSER", "CREATE ROLE deputy LOGIN NOINHERIT IN ROLE dba", "CREATE ROLE staff", "CREATE ROLE job LOGIN IN ROLE staff")
+	for _, tc := range []struct {
+		name, file string
+		want       []string
+	}{
+		{"a job that logs in by peer", debian + "hostssl all all 10.9.0.0/24 cert", []string{
+			"fix: add this line", "local all job peer map=quorate ; and these to pg_ident.conf: quorate postgres job, quorate job job\n",
+			"hostssl all dba,deputy,postgres 10.9.0.0/24 scram-sha-256 clientcert=verify-full"}},
+		{"a job with a password", "local all job md5\n" + debian + "hostssl all job 10.9.0.0/24 cert", []string{"a password first: job;", "pg_ident.conf: quorate postgres job\n"}},
+		{"a directory for everybody", debian + "hostssl all all 10.9.0.0/24 ldap ldapserver=dir ldapprefix=x", []string{"a password first: dba, deputy, job", "local all dba,deputy,job"}},
+		{"a directory for a group", debian + "hostssl all +staff 10.9.0.0/24 ldap ldapserver=dir ldapprefix=x", []string{"a password first: job;", "local all +staff ldap"}},
+	} {
+		write(tc.file)
+		problems, err := Problems(t.Context(), conn, admission.Setup{Enforced: true, SystemUser: "postgres", Ways: []hba.Client{{}, {Address: hba.Loopback}}})
+		var got string
+		for _, p := range problems {
+			got += "fix: " + p.Mend + "\n"
 		}
-		write(next)
-	}
-	if text, err := os.ReadFile(filepath.Join(dir, File)); err != nil || strings.Contains(string(text), "hush") {
-		t.Errorf("the copy is %s: %v", text, err)
-	}
-	if rules, err := restart(); err != nil || rules.AdmitsOthers() {
-		t.Errorf("after a reload the rules are %+v: %v", rules, err)
+		for _, want := range tc.want {
+			if err != nil || !strings.Contains(got, want) {
+				t.Errorf("%s: got %q, want %q: %v", tc.name, got, want, err)
+			}
+		}
 	}
 }

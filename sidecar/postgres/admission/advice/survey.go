@@ -1,23 +1,25 @@
-package admission
+package advice
 
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/preflight"
+	"quorate/sidecar/postgres/admission"
 	"quorate/sidecar/postgres/hba"
 )
 
 // survey tries every role with every database, to find the clients whom a line admits and for whom the sidecar could
 // not open a session.
 type survey struct {
-	*Rules
-	Setup
-	facts *facts
+	*admission.Rules
+	admission.Setup
+	facts     *admission.Facts
+	roles     []role
+	databases []string
 
 	stranded     map[*hba.Line][]string // the roles that the line admits, and for which the sidecar has no line of its own
 	passwordless []string
@@ -30,12 +32,14 @@ type role struct {
 	Replicates bool
 	NoPassword bool // it has none, and is not the sidecar's or the first superuser
 	MD5        bool // its password is stored as MD5
+	Super      bool // it is a superuser, or can become one
 }
 
-func (r *Rules) survey(ctx context.Context, conn *pgx.Conn, setup Setup) ([]preflight.Problem, error) {
-	rows, _ := conn.Query(ctx, `SELECT rolname, rolreplication OR rolsuper, rolpassword IS NULL AND oid <> 10 AND rolname <> session_user,
-		starts_with(rolpassword, 'md5') IS TRUE
-		FROM pg_authid WHERE rolcanlogin ORDER BY 1`)
+func tryRoles(ctx context.Context, conn *pgx.Conn, r *admission.Rules, facts *admission.Facts, setup admission.Setup) ([]preflight.Problem, error) {
+	rows, _ := conn.Query(ctx, `WITH supers AS MATERIALIZED (SELECT oid FROM pg_authid WHERE rolsuper)
+		SELECT rolname, rolreplication OR rolsuper, rolpassword IS NULL AND oid <> 10 AND rolname <> session_user,
+		starts_with(rolpassword, 'md5') IS TRUE, EXISTS (SELECT FROM supers s WHERE pg_has_role(r.oid, s.oid, 'MEMBER'))
+		FROM pg_authid r WHERE rolcanlogin ORDER BY 1`)
 	roles, err := pgx.CollectRows(rows, pgx.RowToStructByPos[role])
 	if err != nil {
 		return nil, err
@@ -45,13 +49,13 @@ func (r *Rules) survey(ctx context.Context, conn *pgx.Conn, setup Setup) ([]pref
 	if err != nil {
 		return nil, err
 	}
-	s := &survey{Rules: r, Setup: setup, facts: newFacts(ctx, On(conn)), stranded: map[*hba.Line][]string{}}
+	s := &survey{Rules: r, Setup: setup, facts: facts, roles: roles, databases: databases, stranded: map[*hba.Line][]string{}}
 	for _, one := range roles {
-		if err := errors.Join(ctx.Err(), s.try(one, databases)); err != nil {
+		if err := errors.Join(ctx.Err(), s.try(one)); err != nil {
 			return nil, err
 		}
 	}
-	return s.problems(), nil
+	return s.problems()
 }
 
 // holds takes a doubt about quotes for a no. Such lines have a problem of their own.
@@ -62,7 +66,7 @@ func holds(is bool, err error) (bool, error) {
 	return is, err
 }
 
-func (s *survey) try(who role, databases []string) error {
+func (s *survey) try(who role) error {
 	var own []*hba.Line
 	for i := range s.Lines {
 		if has, err := holds(s.HasRole(&s.Lines[i], who.Name, s.facts)); err != nil {
@@ -71,14 +75,7 @@ func (s *survey) try(who role, databases []string) error {
 			own = append(own, &s.Lines[i])
 		}
 	}
-	var clients []hba.Client
-	for _, name := range databases {
-		clients = append(clients, hba.Client{Role: who.Name, Database: name})
-	}
-	if who.Replicates {
-		clients = append(clients, hba.Client{Role: who.Name, Physical: true})
-	}
-	for _, c := range clients {
+	for _, c := range s.clientsOf(who) {
 		var earlier []*hba.Line
 		for _, l := range own {
 			if has, err := holds(s.HasDatabase(l, c, s.facts)); err != nil {
@@ -93,6 +90,17 @@ func (s *survey) try(who role, databases []string) error {
 		}
 	}
 	return nil
+}
+
+// clientsOf returns all that a role can ask for, on the Unix socket.
+func (s *survey) clientsOf(who role) (clients []hba.Client) {
+	for _, name := range s.databases {
+		clients = append(clients, hba.Client{Role: who.Name, Database: name})
+	}
+	if who.Replicates {
+		clients = append(clients, hba.Client{Role: who.Name, Physical: true})
+	}
+	return clients
 }
 
 // tryLine takes note if a client whom a line matches cannot log in through the gateway.
@@ -134,7 +142,7 @@ func (s *survey) carries(l *hba.Line, sidecar hba.Client) (bool, error) {
 	switch {
 	case own == nil || own.ClientCert != "":
 		return false, err
-	case !l.Method.TakesSCRAM() && !Carries(own, l):
+	case !l.Method.TakesSCRAM() && !admission.Carries(own, l):
 		return false, nil
 	case own.Method == hba.Peer:
 		return s.Maps(own.Map, s.SystemUser, sidecar.Role, s.facts)
@@ -142,13 +150,13 @@ func (s *survey) carries(l *hba.Line, sidecar hba.Client) (bool, error) {
 	return !l.Method.TakesSCRAM() || own.Method.TakesSCRAM(), nil
 }
 
-func (s *survey) problems() (found []preflight.Problem) {
+func (s *survey) problems() (found []preflight.Problem, _ error) {
 	for i := range s.Lines {
-		l := &s.Lines[i]
-		if roles := s.stranded[l]; len(roles) > 0 {
-			found = append(found, preflight.Problem{Name: problemLine, Mend: s.mend(l, roles),
-				Text: fmt.Sprintf("%s admits roles that cannot log in through the gateway, because no line admits the sidecar's connection for them: %s", l.Place, some(roles))})
+		more, err := s.problemsOf(&s.Lines[i])
+		if err != nil {
+			return nil, err
 		}
+		found = append(found, more...)
 	}
 	if s.Passwords && len(s.passwordless) > 0 {
 		found = append(found, preflight.Problem{Name: problemPasswords, Text: "these roles cannot log in through the gateway, because they have no password: " + some(s.passwordless),
@@ -158,26 +166,5 @@ func (s *survey) problems() (found []preflight.Problem) {
 		found = append(found, preflight.Problem{Name: preflight.MD5Passwords, Text: "these roles cannot log in through the gateway, because their password is stored as MD5: " + some(s.storedAsMD5),
 			Mend: "SET password_encryption = 'scram-sha-256', then ALTER ROLE … PASSWORD"})
 	}
-	return found
-}
-
-// sidecarsMap is the name that the fixes give the sidecar's map.
-const sidecarsMap = "quorate"
-
-// mend returns the lines that the server needs for the sidecar's connections.
-func (s *survey) mend(l *hba.Line, roles []string) string {
-	const where = "add this line to pg_hba.conf in every region, after the line for the sidecar's own role and before all others that match: "
-	own := hba.Line{Type: "host", Databases: l.Databases, Roles: l.Roles, Host: hba.Loopback.String() + "/32", Method: hba.SCRAM}
-	switch {
-	case l.Method == hba.Cert:
-		own.Type, own.Host, own.Method, own.Written = "local", "", hba.Peer, []string{"map=" + sidecarsMap}
-		var mappings []string
-		for _, name := range roles {
-			mappings = append(mappings, sidecarsMap+" "+hba.Quote(s.SystemUser)+" "+hba.Quote(name))
-		}
-		return where + own.String() + " ; and these to pg_ident.conf: " + some(mappings)
-	case l.Method.TakesPassword(): // 127.0.0.1 stays free for the same roles' SCRAM passwords
-		own.Type, own.Host, own.Method, own.Written = "local", "", l.Method, l.Written
-	}
-	return where + own.String()
+	return found, nil
 }
