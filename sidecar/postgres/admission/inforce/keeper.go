@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -163,7 +164,7 @@ func (k *Keeper) renew(ctx context.Context, loaded time.Time) (*admission.Rules,
 	return next.result()
 }
 
-// look reads the files. It opens a connection for the exact time of the reload only if the rules depend on that.
+// look reads the files. It opens a connection for the exact time of the reload only if something depends on that.
 func (k *Keeper) look(ctx context.Context, c ruleCopy) (*look, error) {
 	l := &look{earlier: k.last}
 	err := k.server.ForLogin(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
@@ -173,13 +174,18 @@ func (k *Keeper) look(ctx context.Context, c ruleCopy) (*look, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read pg_hba.conf: %w", err)
 	}
-	if l.loadedAt = l.Loaded; !c.is(l.Reading) || l.earlier != nil && !c.is(l.earlier) {
+	if l.loadedAt = l.Loaded; !c.is(l.Reading) || l.earlier != nil && !c.is(l.earlier) || slices.ContainsFunc(l.Files(), k.isEdited) {
 		if l.loadedAt, err = k.server.LoadedAt(ctx); err != nil {
 			return nil, fmt.Errorf("ask when pg_hba.conf was loaded: %w", err)
 		}
 	}
 	l.record, l.reloaded = k.record.Next(l.Begun, l.loadedAt, l.Files())
 	return l, nil
+}
+
+// isEdited leaves out the file that the sidecar itself writes at each change of leader, while clients wait.
+func (k *Keeper) isEdited(f loadedfiles.File) bool {
+	return k.record.Digests[f.Path] != f.Digest && filepath.Base(f.Path) != "postgresql.auto.conf"
 }
 
 // save leaves the rules in force even if it fails.
