@@ -11,6 +11,9 @@ import (
 	"quorate/sidecar/postgres/hba"
 )
 
+// File in data_dir has the copy of the rules in force.
+const File = "pg_hba.json"
+
 // Rules decide whom a server admits. They never change.
 type Rules struct {
 	serverfiles.Content

@@ -11,10 +11,7 @@ import (
 	"quorate/sidecar/postgres/hba"
 )
 
-// File in data_dir has the copy of the rules.
-const File = "pg_hba.json"
-
-// stored is the format of File. Every release must read what an earlier one wrote, so a field may be added, and none
+// stored is the format of admission.File. Every release must read what an earlier one wrote, so a field may be added, and none
 // may be renamed or given another meaning. testdata has examples.
 type stored struct {
 	Lines     []storedLine    `json:"Lines"`

@@ -78,7 +78,7 @@ func NewKeeper(server Server, dataDir string, log *slog.Logger) *Keeper {
 		return k
 	}
 	if err := k.load(); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		log.Warn("cannot read the copy of pg_hba.conf, and will make a new one", "file", filepath.Join(dataDir, File), "err", err)
+		log.Warn("cannot read the copy of pg_hba.conf, and will make a new one", "file", filepath.Join(dataDir, admission.File), "err", err)
 	}
 	return k
 }
@@ -87,7 +87,7 @@ func NewKeeper(server Server, dataDir string, log *slog.Logger) *Keeper {
 func (k *Keeper) load() error {
 	k.record = loadedfiles.Read(k.dataDir)
 	k.record.At = time.Time{}
-	text, err := os.ReadFile(filepath.Join(k.dataDir, File))
+	text, err := os.ReadFile(filepath.Join(k.dataDir, admission.File))
 	if err != nil {
 		return err
 	}
@@ -193,7 +193,7 @@ func (k *Keeper) save(s *state) {
 	if k.dataDir == "" {
 		return
 	}
-	path := filepath.Join(k.dataDir, File)
+	path := filepath.Join(k.dataDir, admission.File)
 	text, err := encode(s.ruleCopy, s.rules.Content, k.record.At)
 	if err == nil {
 		err = durable.WriteBytes(path, text)

@@ -65,7 +65,7 @@ func TestTheCopyOutlastsARestart(t *testing.T) {
 		}
 		write(next)
 	}
-	if text, err := os.ReadFile(filepath.Join(dir, File)); err != nil || strings.Contains(string(text), "hush") {
+	if text, err := os.ReadFile(filepath.Join(dir, admission.File)); err != nil || strings.Contains(string(text), "hush") {
 		t.Errorf("the copy is %s: %v", text, err)
 	}
 	if rules, err := restart(); err != nil || rules.AdmitsOthers() {
