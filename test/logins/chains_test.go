@@ -21,7 +21,7 @@ var chainRounds = flag.Int("logins.chains", 40, "the number of sets of CAs that 
 func TestChains(t *testing.T) {
 	skip.Unless(t, skip.Long)
 	prepare(t, "openssl")
-	s := newServers(t, 1)
+	s := newSite(t, 1)
 	ca, settings := newAuthority(s)
 	s.startServers(settings)
 	r := s.regions[0]

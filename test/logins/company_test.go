@@ -131,7 +131,7 @@ var ldapOptions = []string{
 }
 
 // startDirectory starts slapd, in which every role has a password in each branch.
-func (s *site) startDirectory() {
+func (s *site) startDirectory() *program {
 	must(s.t, os.Mkdir(s.path("directory"), 0o700))
 	s.write(s.path("slapd.conf"), "include /etc/ldap/schema/core.schema\ndatabase ldif\nsuffix dc=example\ndirectory "+s.path("directory")+"\n")
 	entries := "dn: dc=example\nobjectClass: dcObject\nobjectClass: organization\no: Example\ndc: example\n\n"
@@ -143,12 +143,13 @@ func (s *site) startDirectory() {
 	}
 	s.write(s.path("entries.ldif"), entries)
 	s.run(exec.Command("slapd", "-T", "add", "-f", s.path("slapd.conf"), "-l", s.path("entries.ldif")))
-	s.runDirectory()
+	return s.runDirectory()
 }
 
-func (s *site) runDirectory() {
-	s.directory = s.start(s.path("slapd.log"), exec.Command("slapd", "-d", "0", "-f", s.path("slapd.conf"), "-h", "ldap://127.0.0.1:3890"))
+func (s *site) runDirectory() *program {
+	directory := s.start(s.path("slapd.log"), exec.Command("slapd", "-d", "0", "-f", s.path("slapd.conf"), "-h", "ldap://127.0.0.1:3890"))
 	s.awaitPort("127.0.0.1:3890")
+	return directory
 }
 
 func (s *site) awaitPort(address string) {

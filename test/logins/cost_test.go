@@ -94,7 +94,7 @@ func processorTime(t *testing.T, program string) (total time.Duration) {
 func TestCostOfOtherMethods(t *testing.T) {
 	skip.Unless(t, skip.Long)
 	prepare(t, "slapd")
-	s := newSite(t, 1)
+	s := newSite(t, 2)
 	r := s.regions[0]
 	ca, tlsSettings := newAuthority(s)
 	s.startServers(tlsSettings)

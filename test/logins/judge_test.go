@@ -33,14 +33,15 @@ const (
 // judge compares the gateways with the servers.
 type judge struct {
 	*site
-	ca      *authority
-	major   int
-	leader  *region
-	loaded  map[*region]*loaded
-	round   int
-	pkis    []*pki  // whose clients the present round tries
-	inDoubt bool    // the sidecars cannot know what the servers have loaded
-	earlier []login // that a gateway has admitted: they come again, and may find their backend
+	ca        *authority
+	directory *program
+	major     int
+	leader    *region
+	loaded    map[*region]*loaded
+	round     int
+	pkis      []*pki  // whose clients the present round tries
+	inDoubt   bool    // the sidecars cannot know what the servers have loaded
+	earlier   []login // that a gateway has admitted: they come again, and may find their backend
 
 	backends      map[string]bool // that gateways have handed out, by server and pid
 	tally         map[string]int
@@ -64,7 +65,7 @@ func TestLogins(t *testing.T) {
 	var tlsSettings string
 	j.ca, tlsSettings = newAuthority(j.site)
 	j.startServers(tlsSettings)
-	j.startDirectory()
+	j.directory = j.startDirectory()
 	j.createRoles()
 	j.install(func(r *region, file settings) {
 		file.set("listen", "postgres", fmt.Sprintf("[::]:%d", r.gatewayPort(true)))

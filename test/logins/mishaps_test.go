@@ -122,11 +122,12 @@ func (j *judge) relink(d dice) {
 // restartSidecars does something in each region while its sidecar is stopped, and waits until a region leads again.
 func (j *judge) restartSidecars(meanwhile func(*region)) {
 	for _, r := range j.regions {
-		j.stopSidecar(r)
+		must(j.t, r.sidecar.Signal(syscall.SIGTERM))
+		r.sidecar.wait(j.t)
 	}
 	for _, r := range j.regions {
 		meanwhile(r)
-		j.startSidecar(r)
+		r.sidecar = j.start(r.sidecar.log, j.command("quorate", "run", "--config", r.path("region.yaml")))
 	}
 	eventually.True(j.t, patience, "a region leads", func() bool {
 		at := slices.IndexFunc(j.regions, func(r *region) bool { return probe(j.t.Context(), r, "/leader") == nil })
@@ -169,7 +170,7 @@ func (j *judge) interruptDirectory(d dice) {
 	movers := open()
 	j.directory.kill()
 	j.move(movers)
-	j.runDirectory()
+	j.directory = j.runDirectory()
 	j.move(nil)
 	j.move(open())
 

@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -42,10 +41,9 @@ hostssl all all 10.8.0.0/16 scram-sha-256
 // site is a cluster that was installed with quorate init, paxosctl member add and quorate join. Unlike
 // those of a sandbox, its sidecars run as the user postgres, and reach their servers by the Unix socket.
 type site struct {
-	t         *testing.T
-	dir       string
-	regions   []*region
-	directory *program
+	t       *testing.T
+	dir     string
+	regions []*region
 }
 
 // region N has the address 10.N.0.5, and its server has port 544N.
@@ -58,21 +56,8 @@ type region struct {
 
 func (r *region) path(name string) string { return filepath.Join(r.dir, name) }
 
-// newSite makes the directory of a site with Quorate's programs, and starts nothing.
+// newSite makes the directory of a site, and starts nothing.
 func newSite(t *testing.T, regions int) *site {
-	t.Helper()
-	s := newServers(t, regions)
-	// The user postgres may be unable to enter the checkout.
-	for name, source := range map[string]string{"quorate": cluster.Daemon(t), "paxosctl": filepath.Join(cluster.Binaries(t), "paxosctl")} {
-		program, err := os.ReadFile(source)
-		must(t, errors.Join(err, os.WriteFile(s.path(name), program, 0o755)))
-		t.Cleanup(func() { os.Remove(s.path(name)) })
-	}
-	return s
-}
-
-// newServers is newSite without these programs.
-func newServers(t *testing.T, regions int) *site {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "quorate-logins-")
 	must(t, err)
@@ -85,6 +70,12 @@ func newServers(t *testing.T, regions int) *site {
 	})
 	s := &site{t: t, dir: dir}
 	s.own(dir)
+	// The user postgres may be unable to enter the checkout.
+	for name, source := range map[string]string{"quorate": cluster.Daemon(t), "paxosctl": filepath.Join(cluster.Binaries(t), "paxosctl")} {
+		program, err := os.ReadFile(source)
+		must(t, errors.Join(err, os.WriteFile(s.path(name), program, 0o755)))
+		t.Cleanup(func() { os.Remove(s.path(name)) })
+	}
 	bin, err := postgres.BinDir()
 	must(t, err)
 	for n := 1; n <= regions; n++ {
@@ -182,7 +173,7 @@ func (s *site) install(change func(*region, settings), certificateFlags ...strin
 		text, err := yaml.Marshal(file)
 		must(t, err)
 		s.write(r.path("region.yaml"), string(text))
-		s.startSidecar(r)
+		r.sidecar = s.start(r.path("sidecar.log"), s.command("quorate", "run", "--config", r.path("region.yaml")))
 	}
 	for _, r := range s.regions {
 		s.writeFiles(r, map[string]string{"pg_hba.conf": manualRules})
@@ -195,9 +186,6 @@ func (s *site) install(change func(*region, settings), certificateFlags ...strin
 	add := append([]string{"member", "add", "--ca-dir", s.path("ca")}, certificateFlags...)
 	for _, r := range others {
 		add = append(add, r.name, "--peer", r.host+":7460")
-	}
-	if len(others) == 0 {
-		return
 	}
 	adding := s.start(s.path("member-add.log"), s.paxosctl(first, add...))
 	var tokens []string
@@ -215,16 +203,6 @@ func (s *site) install(change func(*region, settings), certificateFlags ...strin
 	for _, r := range s.regions {
 		s.awaitProbe(r, "/readyz")
 	}
-}
-
-func (s *site) startSidecar(r *region) {
-	r.sidecar = s.start(r.path("sidecar.log"), s.command("quorate", "run", "--config", r.path("region.yaml")))
-}
-
-// stopSidecar ends it as an operator does, unless it has ended.
-func (s *site) stopSidecar(r *region) {
-	_ = r.sidecar.Signal(syscall.SIGTERM) // it may have ended
-	r.sidecar.wait(s.t)
 }
 
 // settings is the content of a region.yaml.
