@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"net"
-	"os"
 	"syscall"
 	"time"
 
+	"quorate/sidecar/host/descriptors"
 	"quorate/sidecar/host/fdstore"
 )
 
@@ -22,6 +22,12 @@ func (g *Gateway) accept(ctx context.Context, l listener) {
 		conn, err := l.pending.accept()
 		switch {
 		case err == nil:
+			if err := descriptors.Spare(1); err != nil {
+				conn.leave()
+				conn.accepted.Close()
+				g.refuseWhileExhausted(ctx, l, err)
+				continue
+			}
 			g.serving.Go(func() { g.serve(ctx, conn, l.writes) })
 		case errors.Is(err, net.ErrClosed):
 			return
@@ -33,7 +39,7 @@ func (g *Gateway) accept(ctx context.Context, l listener) {
 	}
 }
 
-// refuseWhileExhausted has a port refuse clients until the process can open files again. The kernel would
+// refuseWhileExhausted has a port refuse clients until the process has descriptors to spare. The kernel would
 // go on completing their connections, and they would wait instead of trying their next host.
 func (g *Gateway) refuseWhileExhausted(ctx context.Context, l listener, why error) {
 	if !g.recent.Told("files: " + l.key) {
@@ -46,19 +52,8 @@ func (g *Gateway) refuseWhileExhausted(ctx context.Context, l listener, why erro
 		case <-ctx.Done():
 			return
 		}
-		if canOpenFiles(freeFilesMin) && fdstore.Resume(l.key, l.pending.listener) == nil {
+		if descriptors.Spare(freeFilesMin) == nil && fdstore.Resume(l.key, l.pending.listener) == nil {
 			return
 		}
 	}
-}
-
-func canOpenFiles(n int) bool {
-	for range n {
-		f, err := os.Open(os.DevNull)
-		if err != nil {
-			return false
-		}
-		defer f.Close()
-	}
-	return true
 }

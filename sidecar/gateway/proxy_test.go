@@ -128,7 +128,7 @@ func next(client net.Conn) (kind byte, body []byte, err error) {
 // Many sessions send a large message at once, some to servers that read slowly. All that was sent
 // arrives, and then the end, and no socket stays open.
 func TestProxyToSlowServers(t *testing.T) {
-	before := descriptors(t)
+	before := openFiles(t)
 	var all sync.WaitGroup
 	for i := range 40 {
 		client, front := connected(t)
@@ -166,12 +166,12 @@ func TestProxyToSlowServers(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if after := descriptors(t); after > before {
+	if after := openFiles(t); after > before {
 		t.Errorf("%d files are open, before %d", after, before)
 	}
 }
 
-func descriptors(t *testing.T) int {
+func openFiles(t *testing.T) int {
 	t.Helper()
 	all, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
