@@ -9,6 +9,7 @@ import (
 
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/gateway/turns"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/postgres/pgwire"
 	"quorate/sidecar/status/fanout"
@@ -33,6 +34,8 @@ type sessions struct {
 	region uint32 // the index of this one
 	limits config.Gateway
 
+	moving, recovering *turns.Queue // in which they go to the next leader
+
 	mu    sync.Mutex
 	last  uint32
 	all   map[keyDigest]*session
@@ -49,7 +52,8 @@ func digestOf(key pgwire.CancelKey) keyDigest {
 func newSessions(region int, limits config.Gateway) *sessions {
 	var b [4]byte
 	_, _ = rand.Read(b[:]) // never fails
-	return &sessions{region: uint32(region), limits: limits, last: binary.BigEndian.Uint32(b[:]), all: map[keyDigest]*session{}, hosts: map[string]int{}}
+	return &sessions{region: uint32(region), limits: limits, last: binary.BigEndian.Uint32(b[:]), all: map[keyDigest]*session{}, hosts: map[string]int{},
+		moving: turns.New(movingOrder), recovering: turns.New(recoveringOrder)}
 }
 
 // add gives a session its cancel key; process is that of its server session. It returns an

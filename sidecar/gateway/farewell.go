@@ -33,6 +33,8 @@ func (s *session) farewell(broken bool) {
 	}
 	switch {
 	case why != nil:
+	case t.InvalidLength():
+		why = invalidLength()
 	case unkept != nil && unkept.replaced:
 		why = leaderMoved(leader)
 	case t.Terminated():
@@ -82,6 +84,12 @@ func lostServer(region string) *refusal.Error {
 // regions may have.
 func cancelledCommit() *refusal.Error {
 	return ending(refusal.CodeConnectionFailure, "terminating connection because its wait in COMMIT was cancelled")
+}
+
+func invalidLength() *refusal.Error {
+	r := ending(refusal.CodeProtocol, "invalid message length")
+	r.Hint = "PostgreSQL accepts less than 1 GiB in one message. Send large values in parts."
+	return r
 }
 
 func unconfirmed(region string) *refusal.Error {

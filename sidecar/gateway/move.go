@@ -20,14 +20,9 @@ import (
 
 const (
 	prepareWithin = 10 * time.Second // of one session
-	// moveWithin bounds how long a client is held, from its turn on, and turnWithin how long it
-	// waits for that.
+	// moveWithin bounds how long a client is held, from its turn on.
 	moveWithin = 30 * time.Second
-	turnWithin = 2 * time.Minute
 	idleWithin = 10 * time.Second // for the end of a transaction
-	// movingMax is how many sessions tell and get their state at a time. The rest wait for their
-	// turn, and leave processors to the regions that hand over.
-	movingMax = 16
 	// moveSoon is how long a region waits for a session that is idle to be ready in the next one.
 	// Then it hands over: the session follows when it has its turn.
 	moveSoon = 250 * time.Millisecond
@@ -100,7 +95,8 @@ func (g *Gateway) move(life context.Context, s *session, to string, stay <-chan 
 		if !s.mayListen() {
 			defer time.AfterFunc(moveSoon, func() { unwaited.Store(true); done() }).Stop()
 		}
-		if !g.awaitTurn(life, stay) {
+		endTurn, ok := g.awaitTurn(life, s, stay)
+		if !ok {
 			done()
 			g.resume(s)
 			return
@@ -115,7 +111,7 @@ func (g *Gateway) move(life context.Context, s *session, to string, stay <-chan 
 			restored = err == nil
 			listened = restored && !unwaited.Load() && leader.Ctx.Err() == nil
 		}
-		<-g.turns
+		endTurn()
 	}
 	done()
 	immovable := (*state.Immovable)(nil)
@@ -169,23 +165,4 @@ func (g *Gateway) move(life context.Context, s *session, to string, stay <-chan 
 	g.attach(life, s, s.server())
 	g.watch(s)
 	g.metrics.moved.Inc()
-}
-
-// awaitTurn returns when the session may move; false: it stays. The caller frees g.turns.
-func (g *Gateway) awaitTurn(life context.Context, stay <-chan struct{}) bool {
-	ctx, cancel := context.WithTimeout(life, turnWithin)
-	defer cancel()
-	select {
-	case <-stay:
-		return false
-	default:
-	}
-	select {
-	case g.turns <- struct{}{}:
-		return true
-	case <-stay:
-		return false
-	case <-ctx.Done():
-		return false
-	}
 }

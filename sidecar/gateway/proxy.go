@@ -3,6 +3,7 @@ package gateway
 import (
 	"errors"
 	"io"
+	"slices"
 	"sync"
 	"time"
 
@@ -73,7 +74,10 @@ func (s *session) up() {
 		if err != nil {
 			s.track.Left()
 		}
-		b, clearing := s.backend, s.flow.Clearing()
+		b, clearing, invalid, backlogged := s.backend, s.flow.Clearing(), s.track.InvalidLength(), s.track.Backlogged()
+		if backlogged {
+			p = slices.Concat(p, s.track.Prompt())
+		}
 		s.mu.Unlock()
 		if len(p) > 0 {
 			if _, err := b.Conn.Write(p); err != nil && !s.outlasts(b) {
@@ -83,11 +87,21 @@ func (s *session) up() {
 		if clearing {
 			return
 		}
-		if err != nil {
+		if err != nil || invalid { // the server answers the earlier requests, and ends
 			routing.CloseWrite(b.Conn)
 			return
 		}
+		if backlogged {
+			s.awaitRoom()
+		}
 	}
+}
+
+// awaitRoom waits until the server has caught up with a long pipeline, as a client of a plain server would.
+func (s *session) awaitRoom() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.await(func(flow.Position) bool { return s.flow.Ended() || !s.track.Backlogged() })
 }
 
 // admit waits until it is decided what becomes of p, which is the last that the client sends if closed is set. The caller
@@ -117,6 +131,9 @@ func (s *session) admit(p []byte, closed bool) (_ flow.Verdict, waited bool) {
 		default:
 			if s.flow.Parked() && at.Idle {
 				s.boundParking()
+			}
+			if runs {
+				s.noteWaiting()
 			}
 			waited = true
 			s.changed.Wait()

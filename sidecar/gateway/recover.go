@@ -108,10 +108,11 @@ func (s *session) mayRecover() bool {
 // session; nil: it ends. The caller reads from servers, so nothing more of the old one reaches the client.
 func (s *session) recover(why error) *routing.Backend {
 	k := s.keeping
-	if k == nil {
+	s.mu.Lock()
+	if k == nil || s.track.InvalidLength() {
+		s.mu.Unlock()
 		return nil
 	}
-	s.mu.Lock()
 	r := recovery{keeping: k, old: s.backend, leader: s.leader}
 	r.findings.Crashed = !s.flow.Lost() && (errors.Is(why, io.EOF) || r.old.Region == k.gateway.cfg.Region.Region)
 	may, obstacle, ending := s.mayRecover(), k.obstacle(), s.track.Gone() || s.track.ToldError() || s.ctx.Err() != nil
@@ -124,7 +125,8 @@ func (s *session) recover(why error) *routing.Backend {
 		err = errEnded
 	}
 	if may {
-		defer time.AfterFunc(moveWithin, stop).Stop()
+		r.deadline = time.AfterFunc(moveWithin, stop)
+		defer r.deadline.Stop()
 		if err = r.run(ctx); err == nil {
 			return s.server()
 		}
@@ -159,6 +161,7 @@ type recovery struct {
 	findings tracker.Findings
 	plan     tracker.Plan
 	survey   *state.Survey // of the next leader's database
+	deadline *time.Timer   // ends the recovery; it begins again at the session's turn
 
 	transaction string      // the id of the one that was open; empty: it had not written
 	keep        config.Keep // the session's choice; empty: it is not known
@@ -182,6 +185,16 @@ func (r *recovery) run(ctx context.Context) error {
 		return err
 	}
 	decided := time.Now()
+	r.deadline.Stop()
+	endTurn, err := r.awaitTurn(ctx)
+	if err != nil {
+		return err
+	}
+	defer endTurn()
+	r.deadline.Reset(moveWithin)
+	if shard, known := g.leaders.ShardOf(o.Place); known && r.plan.Action == tracker.Continue {
+		o.Shard = shard // an idle session may have waited for minutes
+	}
 	next, leader, err := r.reach(ctx, o)
 	if err != nil {
 		r.giveUp(err)

@@ -80,6 +80,7 @@ type transit struct {
 	steps sync.Mutex // one step of a move at a time; taken before session.mu
 
 	idled  chan struct{}    // is sent a value when the session becomes idle while it is held
+	waits  chan struct{}    // see whenWaiting; nil: it is closed, or nobody has asked
 	next   *routing.Backend // the session in the region that will lead; nil: none
 	stay   chan struct{}    // closed when the region does not hand over leadership after all
 	parked *time.Timer      // runs from when a parked client first has to wait; nil: it has not

@@ -21,6 +21,8 @@ type unkeptError struct {
 
 func (e *unkeptError) Error() string { return e.reason }
 
+func changedUnseen(changer string) string { return changer + " may have changed it unseen" }
+
 // stateObstacle says why no other server can be given the session's state; empty: it can, unless a routine has
 // changed it. The caller holds session.mu.
 func (k *keeping) stateObstacle() string {
@@ -70,7 +72,7 @@ func (r *recovery) endForState(survey *state.Survey) (answer []byte, loses bool,
 	}
 	reason := r.stateObstacle()
 	if changer := cmp.Or(survey.Changer(calls), former); changer != "" {
-		reason = changer + " may have changed it unseen"
+		reason = changedUnseen(changer)
 	}
 	if reason == "" {
 		return nil, false, nil

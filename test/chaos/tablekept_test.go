@@ -194,4 +194,34 @@ var mutantsOfKeptSessions = []mutant{
 		edits:  []edit{{"sidecar/gateway/tracker/loss.go", "Unconfirmed: t.status == inBlock", "Unconfirmed: !ON && t.status == inBlock"}},
 		tests:  []string{"test/cluster TestRollbackAfterReadingALostCommit"},
 	},
+	{
+		name:   "a pipeline has no bound",
+		breaks: "one client fills the memory of a sidecar",
+		edits:  []edit{{"sidecar/gateway/tracker/backlog.go", "return q.full() &&", "return !ON && q.full() &&"}},
+		tests:  []string{"sidecar/gateway/tracker TestBacklogIsBounded"},
+	},
+	{
+		name:   "a stopped pipeline gets no Flush",
+		breaks: "the gateway and the server wait for each other",
+		edits:  []edit{{"sidecar/gateway/tracker/backlog.go", "if endsRequest(t.requests.last().kind) {", "if ON || endsRequest(t.requests.last().kind) {"}},
+		tests:  []string{"sidecar/gateway TestLongPipelines/generated"},
+	},
+	{
+		name:   "clients take all descriptors",
+		breaks: "the log cannot open its next file",
+		edits:  []edit{{"sidecar/host/descriptors/descriptors.go", "if uint64(fd) >=", "if !ON && uint64(fd) >="}},
+		tests:  []string{"sidecar/gateway TestCrowdLeavesDescriptors"},
+	},
+	{
+		name:   "a request does not end idleness",
+		breaks: "a client waits for a new leader behind idle sessions",
+		edits:  []edit{{"sidecar/gateway/proxy.go", "\t\t\tif runs {\n\t\t\t\ts.noteWaiting()", "\t\t\tif runs && !ON {\n\t\t\t\ts.noteWaiting()"}},
+		tests:  []string{"sidecar/gateway TestKeptSessions/who_waits_goes_first"},
+	},
+	{
+		name:   "a holder of a lock counts as idle",
+		breaks: "a client believes for long that it holds a lock which was lost with the leader",
+		edits:  []edit{{"sidecar/gateway/order.go", "if idle && changer != \"\" {", "if !ON && idle && changer != \"\" {"}},
+		tests:  []string{"sidecar/gateway TestKeptSessions/an_idle_holder_of_a_lock"},
+	},
 }

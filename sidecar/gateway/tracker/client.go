@@ -27,13 +27,14 @@ type inbound struct {
 	cut       bool   // that is not all of a statement
 	setConfig setConfigSearch
 	gone      bool // the client has ended the session
+	invalid   bool // it has announced a message that PostgreSQL refuses for its length
 	stale     bool // Options.Watched may have changed
 }
 
 func (in *inbound) between() bool { return in.have == 0 }
 
 // Sent takes what the client sends, before the server gets it, and returns how much that was: all,
-// unless a request begins for which Stale, AwaitsTurn or UsesDeferred is true.
+// unless a request begins for which Stale, AwaitsTurn or UsesDeferred is true, or the session is Backlogged.
 func (t *Tracker) Sent(b []byte) (n int) {
 	in := &t.up
 	t.commits.sent(t.Quiet())
@@ -45,15 +46,16 @@ func (t *Tracker) Sent(b []byte) (n int) {
 		}
 	}
 	defer record()
-	for n < len(b) && !t.Stale(b[n:]) && !t.AwaitsTurn(b[n:]) && !t.UsesDeferred(b[n:]) {
+	for n < len(b) && !t.Stale(b[n:]) && !t.AwaitsTurn(b[n:]) && !t.UsesDeferred(b[n:]) && !t.Backlogged() {
 		if in.have < headerBytes {
 			got := copy(in.header[in.have:], b[n:])
 			if in.have, n = in.have+got, n+got; in.have < headerBytes {
 				break
 			}
 			in.left, in.body, in.cut = pgwire.MessageBytes(in.header[:])-headerBytes, in.body[:0], false
-			if !pgwire.WellFormed(in.header[:]) { // PostgreSQL ends the session
-				t.requests.unmatched, in.left = true, math.MaxInt32
+			t.requests.bytes += uint64(headerBytes + in.left)
+			if !pgwire.ServerAccepts(in.header[:]) { // PostgreSQL ends the session
+				t.requests.unmatched, in.invalid, in.left = true, true, math.MaxInt32
 			}
 		}
 		part := b[n:min(len(b), n+in.left)]
@@ -180,6 +182,9 @@ func (t *Tracker) beginsRequest(b []byte) bool {
 
 // Runs reports whether b, which the client sends next, may make the server run something.
 func (t *Tracker) Runs(b []byte) bool { return len(b) > 0 && (!t.up.between() || b[0] != terminate) }
+
+// InvalidLength reports whether the client has announced a message for whose length PostgreSQL ends the session.
+func (t *Tracker) InvalidLength() bool { return t.up.invalid }
 
 // Left notes that the client's connection has ended.
 func (t *Tracker) Left() { t.up.gone = true }

@@ -8,14 +8,14 @@ import (
 
 // request is a message of the client that the server has not finished.
 type request struct {
-	kind    byte
-	unnamed bool   // it is about the unnamed statement
-	number  uint64 // counted from 1 in each session
-
-	own       bool   // the gateway has sent it, and the client gets no answer but an error
-	statement uint64 // the digest of the named statement that it is about; 0: none
-
+	kind     byte
+	unnamed  bool // it is about the unnamed statement
+	own      bool // the gateway has sent it, and the client gets no answer but an error
 	rollback bool // see doomed
+
+	number    uint64 // counted from 1 in each session
+	end       uint64 // requests.bytes with it
+	statement uint64 // the digest of the named statement that it is about; 0: none
 	effects
 }
 
@@ -28,7 +28,7 @@ type effects struct {
 	values []byte         // and the rest of its body, if that may be needed
 }
 
-// requestsMax bounds the queue. Flow control stops a client long before.
+// requestsMax bounds the queue. Backlogged stops a client long before.
 const requestsMax = 1 << 20
 
 // requests mirrors the loop in which a backend reads messages (PostgresMain).
@@ -36,6 +36,7 @@ type requests struct {
 	queue []request
 	first int    // index of the request that the server works on
 	sent  uint64 // the number of the last one
+	bytes uint64 // of all messages of the client, if a Tracker has seen them
 
 	answered  bool // the Query or FunctionCall at the head has had a result or an error
 	executed  bool // a portal was bound or run since the last ReadyForQuery
@@ -67,7 +68,10 @@ func (q *requests) pop() {
 		q.first++
 	}
 	if q.first*2 >= len(q.queue) {
-		q.queue, q.first = q.queue[:copy(q.queue, q.pending())], 0
+		q.queue, q.first = slices.Delete(q.queue, 0, q.first), 0
+	}
+	if len(q.queue) == 0 && cap(q.queue) > queueKeptMax {
+		q.queue = nil
 	}
 }
 
@@ -86,11 +90,11 @@ func (q *requests) push(kind byte, unnamed bool) {
 		q.copying = false
 	case endsCopy(kind) && q.head().kind == 0:
 	case q.skipping && q.maybeSynced == 0 && q.head().kind == 0 && kind != syncMessage:
-	case len(q.queue) >= requestsMax:
+	case len(q.queue) >= requestsMax, q.mayStaySilent() && q.full():
 		q.unmatched = true
 	default:
 		q.sent++
-		q.queue = append(q.queue, request{kind: kind, unnamed: unnamed, number: q.sent})
+		q.queue = append(q.queue, request{kind: kind, unnamed: unnamed, number: q.sent, end: q.bytes})
 	}
 }
 

@@ -23,6 +23,22 @@ func WellFormed(header []byte) bool {
 	return int64(MessageBytes(header)) == 1+int64(binary.BigEndian.Uint32(header[1:]))
 }
 
+// The lengths up to which PostgreSQL reads a client's message: PQ_LARGE_MESSAGE_LIMIT and PQ_SMALL_MESSAGE_LIMIT.
+const (
+	largeMessageMax = 1<<30 - 2
+	smallMessageMax = 10_000
+)
+
+// ServerAccepts is WellFormed for a client that has logged in. Its messages have lower limits.
+func ServerAccepts(header []byte) bool {
+	limit := largeMessageMax
+	switch header[0] {
+	case Close, Describe, Execute, Flush, Sync, Terminate, CopyDone, CopyFail:
+		limit = smallMessageMax
+	}
+	return WellFormed(header) && MessageBytes(header)-1 <= limit
+}
+
 // ErrMalformed is the error for a message that breaks the protocol, or is longer than allowed.
 var ErrMalformed = errors.New("malformed message")
 
