@@ -82,7 +82,7 @@ bench: setup build ## the figures of docs/internals/benchmarks.md
 KILLS ?= $(if $(filter 1,$(SHORT)),5,50)
 bench-failover: setup build ## failover, transfer and repair times
 	deploy/setup.sh pgbouncer
-	go run ./test/bench -only '^(failover|kept|manytables|availability|repair)$$' -kills $(KILLS) -plot $(if $(filter 1,$(SHORT)),bin,docs)/availability.svg
+	go run ./test/bench -only '^(failover|kept|idlesessions|manytables|availability|repair)$$' -kills $(KILLS) -plot $(if $(filter 1,$(SHORT)),bin,docs)/availability.svg
 
 # How fast a follower applies a backlog, beside native logical replication.
 bench-replay: setup build ## replay beside native logical replication; migrations beside a physical standby
