@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"quorate/replication/entry"
 )
 
 // SendUnreported writes to the log the schema changes for which PostgreSQL fires no event
@@ -21,6 +23,8 @@ func SendUnreported(ctx context.Context, conn *pgx.Conn, thorough bool, within t
 	b.Queue("SELECT quorate.send_unreported($1)", thorough).QueryRow(func(row pgx.Row) error { return row.Scan(&complete) })
 	var tables []string // the results of quorate.settle_table
 	b.Queue("SELECT quorate.send_unfinished($1) FROM quorate.tidy_claims()", thorough).QueryRow(func(row pgx.Row) error { return row.Scan(&tables) })
+	// Otherwise this commit, which does not wait, would be taken for that of a client.
+	b.Queue("SELECT pg_catalog.pg_logical_emit_message(true, $1, '') WHERE pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL", entry.UnawaitedPrefix)
 	b.Queue("COMMIT")
 	if err := conn.SendBatch(ctx, b).Close(); err != nil {
 		_, _ = conn.Exec(ctx, "ROLLBACK") // if it fails, so does the next use of the connection

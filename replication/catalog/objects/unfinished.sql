@@ -334,24 +334,30 @@ END $$;
 -- So no commit that follows such a command reaches the log before it. Indexes under construction are left out.
 --
 -- All commits wait meanwhile, so it waits for no lock: those of the commits ahead protect their tables. It leaves a
--- table that is locked against readers to send_unfinished, because the server could not print a definition.
+-- table that is locked against readers to send_unfinished, because the server could not print a definition. Of such a
+-- table it sends only a new mark of CLUSTER.
 CREATE OR REPLACE FUNCTION quorate.send_validity(ahead xid8[]) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '50ms' SET jit = off AS $$
 DECLARE
     locked  oid;
+    wholly  boolean; -- against readers too
     changed oid[];
     sent    boolean := false;
 BEGIN
     IF ahead = '{}' OR NOT quorate.sends_unfinished() THEN
         RETURN false;
     END IF;
-    FOR locked IN
+    FOR locked, wholly IN
         WITH l AS MATERIALIZED (SELECT * FROM pg_locks WHERE granted)
-        SELECT r.relation FROM l x JOIN l r ON r.pid = x.pid
+        SELECT r.relation, bool_or(r.mode = 'AccessExclusiveLock') FROM l x JOIN l r ON r.pid = x.pid
          WHERE x.transactionid = ANY (ahead::xid[]) AND x.mode = 'ExclusiveLock' AND r.relation >= '16384'
            AND r.database = (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())
-         GROUP BY r.relation HAVING bool_or(r.mode IN ('ShareUpdateExclusiveLock', 'ShareLock')) AND NOT bool_or(r.mode = 'AccessExclusiveLock')
+         GROUP BY r.relation HAVING bool_or(r.mode IN ('ShareUpdateExclusiveLock', 'ShareLock')) -- CLUSTER takes the latter too, to build the indexes
     LOOP
+        IF wholly THEN
+            sent := quorate.send_mark_ahead(locked) OR sent;
+            CONTINUE;
+        END IF;
         changed := ARRAY(SELECT x.object FROM quorate.indexes_of(locked) x WHERE CASE x.state
             WHEN 'valid' THEN EXISTS (SELECT FROM quorate.unfinished u WHERE u.relation = locked AND (u.object = x.object OR u.name = x.name))
                            OR quorate.is_left_by_reindex(x.name) -- which has no record until it is sent

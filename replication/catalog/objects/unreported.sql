@@ -188,6 +188,48 @@ BEGIN
     INSERT INTO quorate.reported SELECT i.indexrelid, i.xmin FROM pg_index i WHERE i.indrelid = send_clustered.relation AND i.indisclustered;
 END $$;
 
+-- send_mark_ahead is send_clustered for a table that a commit ahead still locks, so that no later commit overtakes the
+-- mark. It reports whether there was a new one. The server's caches do not show that commit, so it reads the names itself.
+CREATE OR REPLACE FUNCTION quorate.send_mark_ahead(relation oid) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    marked record;
+    made   pg_class;
+    kind   text;
+    schema name;
+BEGIN
+    SELECT i.indexrelid, i.xmin AS version, x.relname INTO marked FROM pg_index i JOIN pg_class x ON x.oid = i.indexrelid
+     WHERE i.indrelid = send_mark_ahead.relation AND i.indisclustered AND i.indisvalid
+       AND NOT EXISTS (SELECT FROM quorate.reported r WHERE r.relation = i.indexrelid AND r.version = i.xmin)
+       AND NOT EXISTS (SELECT FROM quorate.unfinished u WHERE u.relation = i.indrelid);
+    IF NOT FOUND THEN
+        RETURN false;
+    END IF;
+    SELECT * INTO made FROM pg_class c WHERE c.oid = send_mark_ahead.relation;
+    kind := CASE made.relkind WHEN 'm' THEN 'MATERIALIZED VIEW' ELSE 'TABLE' END;
+    BEGIN
+        SELECT n.nspname INTO schema FROM pg_namespace n WHERE n.oid = made.relnamespace FOR KEY SHARE NOWAIT; -- against a renaming
+        IF NOT quorate.sends_marks_of(made, schema) OR quorate.is_unreported(made.oid) OR NOT quorate.is_open() THEN
+            RETURN false;
+        END IF;
+        PERFORM quorate.send_about(made, 'ALTER ' || kind, format('ALTER %s %I.%I CLUSTER ON %I', kind, schema, made.relname, marked.relname),
+            jsonb_build_object('objects', jsonb_build_array(jsonb_build_object('type', lower(kind COLLATE "C"), 'identity', format('%I.%I', schema, made.relname)))));
+        PERFORM pg_logical_emit_message(true, 'quorate.local.unawaited', '');
+        DELETE FROM quorate.reported r USING pg_index i WHERE i.indrelid = made.oid AND r.relation = i.indexrelid;
+        INSERT INTO quorate.reported VALUES (marked.indexrelid, marked.version);
+    EXCEPTION WHEN lock_not_available OR serialization_failure OR internal_error THEN
+        RETURN false; -- send_unreported will
+    END;
+    RETURN true;
+END $$;
+
+-- sends_marks_of reports whether the mark of a relation in a schema goes into main's log.
+CREATE OR REPLACE FUNCTION quorate.sends_marks_of(made pg_class, schema name) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT made.oid >= 16384 AND made.relkind IN ('r', 'm') AND made.relpersistence <> 't' AND schema <> 'quorate'
+       AND NOT EXISTS (SELECT FROM quorate.shard s WHERE s.apart AND schema = ANY (s.schemas))
+$$;
+
 -- send_unreported is what the leader's sidecar calls. It reports whether nothing is left for later.
 CREATE OR REPLACE FUNCTION quorate.send_unreported(thorough boolean) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
@@ -207,9 +249,7 @@ BEGIN
                                  ELSE i.indexrelid IN (SELECT r.relation FROM quorate.reported r) END);
     FOR marked IN
         SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-         WHERE c.oid = ANY (changed)
-           AND c.oid >= 16384 AND c.relkind IN ('r', 'm') AND c.relpersistence <> 't' AND n.nspname <> 'quorate'
-           AND NOT EXISTS (SELECT FROM quorate.shard s WHERE s.apart AND n.nspname = ANY (s.schemas))
+         WHERE c.oid = ANY (changed) AND quorate.sends_marks_of(c, n.nspname)
          LIMIT 100 -- each takes locks
     LOOP
         complete := false; -- there may be more
