@@ -150,8 +150,9 @@ func (g *Gateway) cancelHere(ctx context.Context, key pgwire.CancelKey) (found b
 	b, runs := s.backend, !s.flow.RunsNothing(s.position())
 	s.track.CancelSent()
 	defer s.track.CancelArrived()
+	s.cancelled = true
 	if s.giveUp != nil {
-		s.endLocked(cancelledCommit())
+		s.giveUpSoon()
 	}
 	if s.flow.Cancel() {
 		s.reading.interrupt()
@@ -166,3 +167,6 @@ func (g *Gateway) cancelHere(ctx context.Context, key pgwire.CancelKey) (found b
 	}
 	return true
 }
+
+// owesAnswer reports whether the client has a request open. The caller holds mu.
+func (s *session) owesAnswer() bool { return s.track.Due() || s.flow.Waiting() || s.flow.Unanswered() }

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"sync"
 	"time"
 )
 
@@ -15,10 +16,11 @@ func (s *session) awaitCommit() bool {
 	defer cancel()
 	s.mu.Lock()
 	b, wait := s.backend, s.track.Wait()
+	var limit *time.Timer // nil: the client has not cancelled
+	s.giveUp, s.giveUpSoon = cancel, sync.OnceFunc(func() { limit = time.AfterFunc(cancelledWait, cancel) })
 	if wait.Cancelled {
-		defer time.AfterFunc(cancelledWait, cancel).Stop()
+		s.giveUpSoon()
 	}
-	s.giveUp = cancel
 	if s.flow.Ended() {
 		cancel()
 	}
@@ -26,10 +28,14 @@ func (s *session) awaitCommit() bool {
 	err := s.confirm(ctx, b, wait.Applied)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.giveUp = nil
-	if err != nil && wait.Cancelled {
+	s.giveUp, s.giveUpSoon = nil, nil
+	switch expired := limit != nil && !limit.Stop(); {
+	case err == nil:
+	case expired && s.track.Transaction() != "":
+		s.endLocked(cancelledCommit())
+	case limit != nil:
 		s.endLocked(unconfirmed(b.Region))
-	} else if err != nil {
+	default:
 		s.loseLocked(unconfirmed(b.Region))
 	}
 	if !s.flow.Ended() && !s.flow.Lost() {

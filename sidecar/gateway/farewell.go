@@ -6,11 +6,23 @@ import (
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/tracker"
+	"quorate/sidecar/postgres/pgwire"
 )
 
-// farewell tells the client why its session ends, where the server did not. broken says that the
-// server may have said more than arrived here.
+// farewell is the last that the client gets. broken says that the server may have said more than arrived here.
+//
+// A cancelled request also gets its ReadyForQuery. asyncpg waits for that even after its connection has ended.
 func (s *session) farewell(broken bool) {
+	s.mu.Lock()
+	cancelled := s.cancelled && !s.track.Gone()
+	s.mu.Unlock()
+	if s.sayWhy(broken); cancelled {
+		_ = s.tell(pgwire.Frame(pgwire.ReadyForQuery, []byte{tracker.Idle})) // the client may be gone
+	}
+}
+
+// sayWhy tells the client why its session ends, where the server did not.
+func (s *session) sayWhy(broken bool) {
 	s.mu.Lock()
 	why, t, b, leader := s.why, s.track, s.backend, s.leader
 	var outcome tracker.Plan

@@ -301,8 +301,6 @@ func (s *session) handle(e tracker.Event) bool {
 		if s.awaitCommit() {
 			return true
 		}
-	case tracker.CommitCancelled:
-		s.end(cancelledCommit())
 	}
 	s.farewell(false)
 	return false
@@ -315,6 +313,7 @@ func (s *session) deliver(p []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.flow.EndDelivery()
+	s.cancelled = s.cancelled && s.owesAnswer()
 	s.wake()
 	return err
 }

@@ -324,6 +324,7 @@ func (r *recovery) resume(leader routing.Leadership, deferred map[string][]byte)
 	s.changeServerLocked(leader)
 	r.why, r.stop = nil, nil
 	s.flow.Recover(request != nil)
+	s.cancelled = s.cancelled && s.owesAnswer()
 	r.remember()
 	if next := s.backend; request != nil && !s.flow.Ended() {
 		r.mark = r.judge.Mark()

@@ -25,7 +25,7 @@ func TestKeptSessions(t *testing.T) {
 		{"state", testKeptState}, {"obstacles", testKeptObstacles}, {"a change just before", testKeptUnread}, {"a default that waits", testKeptDeferrable}, {"unnamed changers", testKeptChangers},
 		{"pools", testKeptPools}, {"the verdict first", testKeptVerdictFirst}, {"calls", testKeptCalls}, {"defaults", testKeptDefaults},
 		{"a reading that fails", testKeptRefused}, {"statements that have changed", testKeptStatements}, {"termination", testKeptTermination}, {"cancel", testKeptCancel}, {"a region that leads again", testKeptReturn},
-		{"who waits goes first", testWaitingFirst}, {"an idle holder of a lock", testIdleHolderEnds},
+		{"a cancel at a failover", testCancelledAtFailover}, {"who waits goes first", testWaitingFirst}, {"an idle holder of a lock", testIdleHolderEnds},
 		{"the next leader falls silent", testKeptTwice}, {"choices", testKeptChoices}, {"lost transactions", testKeptLost}, {"routines that see the protocol", testKeptProtocol},
 	} {
 		t.Run(test.name, func(t *testing.T) {

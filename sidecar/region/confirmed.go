@@ -18,11 +18,16 @@ import (
 	"quorate/sidecar/status/admin"
 )
 
+const askVisible = "SELECT ARRAY(SELECT x FROM unnest($1::int8[]) x WHERE pg_visible_in_snapshot(x::text::xid8, pg_current_snapshot()))"
+
 var errTermEnded = errors.New("a term of this region ended before the commit was confirmed")
 
 // Confirmed waits until all earlier commits of a process of this region's server are confirmed: a
 // majority of the regions has them, and, if applied is set, remote_apply_regions show them. An error
 // says that this is not known.
+//
+// The server does not tell whose a commit is. But one that has returned to its session is visible, so Confirmed does not
+// wait for those that the server still hides.
 func (r Routes) Confirmed(ctx context.Context, process uint32, applied bool) error {
 	terms, se := r.region.shards.Terms(), r.region.main.Snapshot().Session
 	if se == nil || len(terms) == 0 {
@@ -37,15 +42,47 @@ func (r Routes) Confirmed(ctx context.Context, process uint32, applied bool) err
 	if err != nil {
 		return err
 	}
-	var unknown error
-	err = r.region.mu.Await(ctx, func() (confirmed bool) {
-		confirmed, unknown = r.region.confirmedTo(end, terms, applied)
-		return confirmed || unknown != nil
-	})
-	if err := cmp.Or(err, unknown); err != nil {
+	// await returns when all up to end is confirmed, or all except some commits that enough accepts.
+	await := func(enough func(pending []uint64) bool) (pending []uint64, _ error) {
+		var unknown error
+		err := r.region.mu.Await(ctx, func() (done bool) {
+			pending = nil
+			if done, unknown = r.region.confirmedTo(end, terms, applied); !done && !applied && r.region.confirms() {
+				pending, done = r.region.ledger.CommitsTo(end)
+				done = done && enough(pending)
+			}
+			return done || unknown != nil
+		})
+		return pending, cmp.Or(err, unknown)
+	}
+	pending, err := await(func([]uint64) bool { return true })
+	if err == nil && len(pending) > 0 {
+		var visible []uint64
+		err = r.confirmations.Do(ctx, connect, func(ctx context.Context, conn *pgx.Conn) error {
+			return conn.QueryRow(ctx, askVisible, pending).Scan(&visible)
+		})
+		if err == nil {
+			slices.Sort(visible)
+			_, err = await(func(pending []uint64) bool { return !overlap(pending, visible) })
+		}
+	}
+	if err != nil {
 		return err
 	}
 	return r.confirmations.Do(ctx, connect, func(ctx context.Context, conn *pgx.Conn) error { return notUndone(ctx, conn, process) })
+}
+
+// overlap reports whether two lists have a transaction in common.
+func overlap(xids, sorted []uint64) bool {
+	return slices.ContainsFunc(xids, func(xid uint64) bool {
+		_, found := slices.BinarySearch(sorted, xid)
+		return found
+	})
+}
+
+// confirms reports whether the ledger alone decides what is confirmed. The caller holds mu.
+func (r *Region) confirms() bool {
+	return r.stream != nil && !r.held && !r.unwatched && r.shards.Directory().Decided()
 }
 
 // Unconfirmed reports whether one of some transactions is known to have committed in this region's server, and

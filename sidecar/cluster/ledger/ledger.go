@@ -162,6 +162,28 @@ func (l *Ledger[N]) Confirmable() (n int, stranger *entry.Header) {
 	return n, nil
 }
 
+// CommitsTo returns the transactions of the pending commits up to a position. only says that nothing else keeps that
+// position from being confirmed: it has arrived, and sequences and roles are settled up to there.
+func (l *Ledger[N]) CommitsTo(end entry.LSN) (xids []uint64, only bool) {
+	if l.Captured < end || l.Full {
+		return nil, false
+	}
+	covered := l.covered()
+	for i := range l.Pending {
+		p := &l.Pending[i]
+		if p.arrival > covered || l.Vetting.Needed && p.arrival > l.Vetting.Vetted {
+			return nil, false
+		}
+		if p.Of != nil {
+			xids = append(xids, p.Header.Xid)
+		}
+		if p.LSN >= end {
+			break
+		}
+	}
+	return xids, true
+}
+
 // Obstacle is what keeps a position from being confirmed.
 type Obstacle uint8
 

@@ -82,6 +82,9 @@ func (s *State) Parked() bool { return s.parked }
 // Lost reports whether the session waits for another server.
 func (s *State) Lost() bool { return s.server == lost }
 
+// Unanswered reports whether the server was lost with a request, and the recovery has not ended.
+func (s *State) Unanswered() bool { return s.unanswered }
+
 // Waiting reports whether the client has sent something that no server has, and has not given it up.
 func (s *State) Waiting() bool { return s.request == waiting }
 

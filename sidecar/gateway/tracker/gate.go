@@ -127,15 +127,16 @@ const (
 	// maybeMuted: the server turns the warning on when it announces a transaction, and has not announced this one;
 	// or the sidecar has seen a commit that has not waited, and a routine may have turned the warning off.
 	maybeMuted
-	// maybeCancelled: the client has cancelled, or may have turned the warning off again.
+	// maybeCancelled: the transaction has written, and the client has cancelled, or may have turned the warning off again.
 	maybeCancelled
 )
 
 func (t *Tracker) doubt() doubt {
+	cancelled := t.options.Writes && t.mayBeCancelled()
 	switch {
-	case t.options.Writes && t.mayBeCancelled() || t.id != "" && (t.usage.mayMute || t.usage.mutesAgain):
+	case t.id != "" && (cancelled || t.usage.mayMute || t.usage.mutesAgain):
 		return maybeCancelled
-	case t.gate.unannounced && t.id == "", t.gate.unconfirmed && t.id != "":
+	case t.gate.unannounced && t.id == "", t.gate.unconfirmed && t.id != "", cancelled:
 		return maybeMuted
 	}
 	return certain

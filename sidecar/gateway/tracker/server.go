@@ -18,8 +18,6 @@ const (
 	More Event = iota
 	// Await: wait as Wait says, call Awaited, and give the rest to Received again.
 	Await
-	// CommitCancelled: end the session, because the client has cancelled a wait in COMMIT.
-	CommitCancelled
 	// Malformed: end the session, because this is not PostgreSQL's protocol.
 	Malformed
 )
@@ -80,9 +78,7 @@ func (t *Tracker) Received(b []byte) (pass, rest []byte, e Event) {
 		drop := out.away && kind != notification && kind != parameterStatus || t.Muted(kind, body)
 		drop = drop || t.ownAnswer(kind, body, len(message) >= size)
 		if kind == noticeResponse && !drop {
-			if drop, e = t.notice(body); e != More {
-				return b[:at], nil, e
-			}
+			drop = t.notice(body)
 		}
 		t.gate.unannounced = t.gate.unannounced || kind == commandComplete && writesUnannounced(body, t.options.Writes)
 		d := t.doubt()
@@ -129,7 +125,7 @@ func (t *Tracker) goesOn(kind byte, tag, next []byte) bool {
 }
 
 // notice takes a notice, and reports whether it is for the gateway alone.
-func (t *Tracker) notice(body []byte) (own bool, e Event) {
+func (t *Tracker) notice(body []byte) (own bool) {
 	switch code := string(pgwire.Field(body, 'C')); {
 	case code == sqlnotice.Announcement:
 		t.id = string(pgwire.Field(body, 'M'))
@@ -142,19 +138,17 @@ func (t *Tracker) notice(body []byte) (own bool, e Event) {
 		t.unmuted = true
 	case code == "57P01":
 		t.down.struck = true
-		return t.unmuted, More
-	case code == "01000" && bytes.Contains(body, waitCancelled) && t.mayBeCancelled():
-		return true, CommitCancelled
-	case code == "01000" && bytes.Contains(body, waitCancelled): // by the sidecar, a timeout or another session
+		return t.unmuted
+	case code == "01000" && bytes.Contains(body, waitCancelled): // by the client, the sidecar, a timeout or another session
 		t.gate.owe(true)
 	case code == "01000" && (t.limits.CancelWarning || !bytes.HasSuffix(body, []byte{0, 0})) && (t.options.Writes || t.id != ""):
 		// It may be that warning too: the function's name comes last, after a context of any length.
 		t.gate.owe(true)
-		return false, More
+		return false
 	default:
-		return t.unmuted && !t.usage.mayMute && string(pgwire.Field(body, 'V')) == "WARNING", More
+		return t.unmuted && !t.usage.mayMute && string(pgwire.Field(body, 'V')) == "WARNING"
 	}
-	return true, More
+	return true
 }
 
 // answer takes a message that the client gets.
