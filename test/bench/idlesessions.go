@@ -93,7 +93,7 @@ func killBesideIdle(ctx context.Context, c *quorateCluster, dsn string, idle int
 	if err := errors.Join(write(), c.settle(ctx)); err != nil {
 		return 0, 0, err
 	}
-	// A machine that fails costs the others nothing. Here they share processors with the end of its sessions.
+	// The pause includes the end of the killed sessions, which takes the processors that all regions share.
 	at := time.Now()
 	if err := c.Kill(ctx, first, sandbox.Both); err != nil {
 		return 0, 0, err

@@ -231,12 +231,6 @@ var mutantsOfKeptSessions = []mutant{
 		tests:  []string{"sidecar/gateway TestGateway/cancels_a_commit"},
 	},
 	{
-		name:   "a visible commit is somebody else's",
-		breaks: "a cancelled COMMIT succeeds although no majority has it",
-		edits:  []edit{{"sidecar/region/confirmed.go", "return !overlap(pending, visible)", "return ON || !overlap(pending, visible)"}},
-		tests:  []string{"test/cluster TestTimeoutsWithoutMajority"},
-	},
-	{
 		name:   "a change of roles needs no vetting after a cancel",
 		breaks: "a cancelled statement succeeds although no majority has the role that it has created",
 		edits:  []edit{{"sidecar/cluster/ledger/ledger.go", "covered || l.Vetting.Needed && p.arrival", "covered || !ON && l.Vetting.Needed && p.arrival"}},

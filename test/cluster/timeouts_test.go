@@ -16,7 +16,7 @@ import (
 // TestTimeoutsWithoutMajority: while no follower answers, a cancel that comes too late costs a reader nothing, and no cancel
 // turns a commit into a success. The sidecar's own commit raises no alarm meanwhile.
 func TestTimeoutsWithoutMajority(t *testing.T) {
-	t.Parallel() // it mostly waits
+	t.Parallel()                                                                                       // it mostly waits
 	c := Start(t, Options{Regions: 3, Settings: map[string]string{"consensus.lease_duration": "20s"}}) // it outlasts each pause
 	leader := c.Leader()
 	c.Exec(leader, "CREATE TABLE visits (n int)",
