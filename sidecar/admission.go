@@ -34,7 +34,7 @@ func (p *process) watchAdmission(ctx context.Context, parts *parts) error {
 				"SELECT pg_reload_conf(); -- after you have corrected pg_hba.conf, if it has an error"))
 		} else if files := p.gateway.Local().DoubtfulRules(); len(files) > 0 {
 			r.Add(health.ServerAtRisk, health.Of(
-				fmt.Sprintf("the gateway may apply older rules than the server until the next reload, because %s changed after the last reload and before the sidecar could read it",
+				fmt.Sprintf("until the next reload the gateway admits only whom both the older rules and the present ones admit, because %s changed after the last reload and before the sidecar could read it",
 					strings.Join(files, " and ")),
 				"SELECT pg_reload_conf(); -- after you have finished all changes to these files, also of their owner and mode"))
 		} else if leader, is := closed(); is {

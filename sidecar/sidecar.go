@@ -23,6 +23,7 @@ import (
 	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/consumers/replicationslots"
 	"quorate/sidecar/gateway"
+	"quorate/sidecar/gateway/balancer"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/host/cputuning"
 	"quorate/sidecar/host/fdstore"
@@ -169,6 +170,7 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger, adoptionFaile
 	p.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), adminserver.StatusMetrics{Backend: p.back}, p.back.seeding, tlsMetrics{p.access.Keeper()})
 	adminServer, err := adminserver.New(adminserver.Config{Address: cfg.Listen.Admin, Probes: cfg.Listen.Probes, Keeper: p.access.Keeper(), AllowPlain: cfg.TLS.AllowPlain,
 		Backend: p.back, Console: newConsole(p.back, p.diagnose, p.history.Newest).Handler(), Gatherer: p.registry, Logger: log, Record: p.history.Record,
+		Balancers: balancer.List(cfg.Gateway.Balancers()).ForProbes,
 		Register: func(server *grpc.Server) {
 			p.back.register(server)
 			p.history.RegisterAdmin(server)
@@ -185,7 +187,7 @@ func run(ctx context.Context, cfg config.Config, log *slog.Logger, adoptionFaile
 	carriers := cluster.NewClients(&cfg, p.access)
 	defer carriers.Close()
 	p.gateway = gateway.New(gateway.Config{Region: &cfg, Database: p.db, Prober: p.prober, Peers: carriers, Keeper: p.access.Keeper(), Registry: p.registry, Logger: log,
-		HasLeft: p.back.hasLeft, OwnRole: p.profiles.OwnRole})
+		HasLeft: p.back.hasLeft, OwnRole: p.profiles.OwnRole, Authorities: p.profiles.Authorities})
 	if err := p.gateway.Listen(); err != nil {
 		return err
 	}

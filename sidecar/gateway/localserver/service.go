@@ -58,8 +58,7 @@ func (s *service) Connect(stream sidecarpb.Gateway_ConnectServer) error {
 	if err != nil {
 		return err
 	}
-	given := second.GetLogin()
-	b, err := a.login(ctx, &routing.Proof{Key: given.GetClientKey(), Password: given.GetPassword(), Accepted: given.GetAccepted()})
+	b, err := a.login(ctx, routing.DecodeProof(second.GetLogin()))
 	if err != nil {
 		return refuseStream(stream, err)
 	}
