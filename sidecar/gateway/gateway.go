@@ -60,7 +60,6 @@ type Gateway struct {
 	new      *freshness // of this region
 	others   otherRegions
 	writers  writers
-	turns    chan struct{} // holds a token for each session that is being moved
 
 	first        *database
 	further      databases
@@ -81,7 +80,7 @@ type listener struct {
 // New returns a gateway that listens nowhere yet.
 func New(cfg Config) *Gateway {
 	region := cfg.Region.Region
-	g := &Gateway{cfg: cfg, leaders: routing.NewLeaders(region), pool: localserver.NewPool(cfg.Region.Gateway.ReuseSessions), turns: make(chan struct{}, movingMax),
+	g := &Gateway{cfg: cfg, leaders: routing.NewLeaders(region), pool: localserver.NewPool(cfg.Region.Gateway.ReuseSessions),
 		sessions: newSessions(slices.IndexFunc(cfg.Region.Regions, func(r config.Region) bool { return r.Name == region }), cfg.Region.Gateway)}
 	g.local = localserver.New(localserver.Config{Region: cfg.Region, Database: cfg.Database, Prober: cfg.Prober, Leaders: g.leaders, Pool: g.pool,
 		CancelClient: g.cancelHere, Fresh: func(ctx context.Context, since time.Time) error { return g.new.await(ctx, since) },

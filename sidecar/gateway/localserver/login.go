@@ -17,6 +17,7 @@ import (
 	"quorate/sidecar/gateway/databasecommand"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/host/descriptors"
 	"quorate/sidecar/postgres/admission"
 	"quorate/sidecar/postgres/hba"
 	"quorate/sidecar/postgres/pgserver"
@@ -291,6 +292,11 @@ func (h *Server) whileAnswering(ctx context.Context, silent time.Duration, excus
 
 // dial opens a connection to one of the server's addresses for a log-in.
 func (h *Server) dial(ctx context.Context, address pgserver.ClientAddress) (net.Conn, error) {
+	if err := descriptors.Spare(1); err != nil {
+		r := refusal.New(refusal.CodeTooMany, "the sidecar of region %s has no file descriptors for more sessions", h.region)
+		r.Detail, r.Hint = err.Error(), "Raise LimitNOFILE of that sidecar."
+		return nil, r
+	}
 	ctx, cancel := h.whileAnswering(ctx, dialSilent, new(atomic.Pointer[time.Time]))
 	defer cancel()
 	conn, err := h.db.DialForClient(ctx, address)
