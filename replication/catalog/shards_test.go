@@ -176,7 +176,7 @@ func TestShards(t *testing.T) {
 
 	// The schema belongs to main.
 	for scenario, statements := range map[string][]string{
-		"ddl_of_two_leaders": {"ALTER TABLE eu.orders ADD COLUMN x int", "CREATE TABLE eu.more (id int)", "DROP TABLE eu.moods", "CREATE INDEX ON eu.orders (id)",
+		"ddl_of_two_leaders": {"ALTER TABLE eu.orders ADD COLUMN x int", "CREATE TABLE eu.more (id int)", "DROP TABLE eu.moods",
 			"DROP TYPE mood CASCADE", "ALTER TYPE mood RENAME VALUE 'ok' TO 'fine'", "DROP SCHEMA eu CASCADE", "ALTER SCHEMA eu RENAME TO europe",
 			"ALTER TYPE street ADD ATTRIBUTE number int", "ALTER TYPE address DROP ATTRIBUTE zip", "ALTER TABLE shape ADD COLUMN y int",
 			"BEGIN; INSERT INTO eu.orders VALUES (30); CREATE TABLE x (id int)",

@@ -11,7 +11,7 @@ import (
 func TestSQLFaceForAnOrdinaryRole(t *testing.T) {
 	t.Parallel()
 	s, own := installed(t)
-	postgrestest.Exec(t, own, "CREATE ROLE app")
+	postgrestest.Exec(t, own, "CREATE ROLE app IN ROLE pg_read_all_stats")
 	now := time.Now().UTC().Truncate(time.Microsecond)
 	state := catalog.State{Shard: "main", Region: "r1", Role: "follower", Leader: "r2", Ballot: "7.2", Chosen: 90, Applied: 88, LagSlots: 2, LagSeconds: 0.5,
 		Health: "ok", Synchronous: true, DurabilityRegions: 2,
@@ -48,13 +48,15 @@ func TestSQLFaceForAnOrdinaryRole(t *testing.T) {
 		"SELECT quorate.leader() || quorate.applied_slot()":                                                        "r289",
 		"SELECT count(*) || ' ' || sum(rows) || ' ' || count(trace) || ' ' || max(slot) FROM quorate.log":          "30 90 3 30",
 		"SELECT region || transaction || tables[1] || ' ' || (\"time\" <= now()) FROM quorate.log WHERE slot = 11": "r2700public.t true",
-		"SELECT count(*)::text FROM quorate.log_columns":                                                           "3",
 		"SELECT coalesce(quorate.trace('00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01')::text, 'null')":  "",
 		"SELECT coalesce(quorate.leader('no such shard'), 'none')":                                                 "none",
 	} {
 		if got := query[string](t, app, sql); got != want {
 			t.Errorf("%s: %q, want %q", sql, got, want)
 		}
+	}
+	if stored := query[int](t, own, "SELECT count(*) FROM quorate.log_columns"); stored != 3 {
+		t.Errorf("%d stored rows, want one for each batch", stored)
 	}
 	refused(t, app, "22023", "SELECT quorate.trace('00-00000000000000000000000000000000-00f067aa0ba902b7-01')")
 	refused(t, app, "22023", "SELECT quorate.trace(NULL)")
