@@ -24,7 +24,7 @@ const ownPrivileges = `SELECT string_agg(line, E'\n' ORDER BY line) FROM (
 // its rights: one of the manual, a trigger's, a wrapper, or one that these or a view call. So it covers rare branches too.
 const closedToClients = `WITH RECURSIVE text (body) AS (
 		SELECT 'quorate.applied_slot( quorate.leader( quorate.outcome( quorate.read_after( quorate.shard_of( quorate.trace( quorate.transaction_id(' COLLATE "C"
-		UNION SELECT p.prosrc FROM pg_proc p WHERE NOT p.prosecdef AND (p.pronamespace::regnamespace::text IN ('quorate_fence', 'pg_quorate_slots') OR p.oid BETWEEN 16350 AND 16383)
+		UNION SELECT coalesce(pg_get_function_sqlbody(p.oid), p.prosrc) FROM pg_proc p WHERE NOT p.prosecdef AND (p.pronamespace::regnamespace::text IN ('quorate_fence', 'pg_quorate_slots') OR p.oid BETWEEN 16320 AND 16383)
 		UNION SELECT m[1] FROM pg_class c, regexp_matches(pg_get_viewdef(c.oid), '(quorate\.\w+\()', 'g') m WHERE c.relkind = 'v' AND c.oid >= 16384 AND has_table_privilege('owner', c.oid, 'SELECT')
 		UNION SELECT p.prosrc FROM text t, regexp_matches(t.body, 'quorate\.(\w+)\(', 'g') m
 		  JOIN pg_proc p ON p.proname = m[1]::name AND p.pronamespace = 'quorate'::regnamespace AND NOT p.prosecdef)

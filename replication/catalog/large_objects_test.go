@@ -35,7 +35,7 @@ func TestBuiltinsAreWrapped(t *testing.T) {
 	}
 	before := dump()
 	for range 2 { // the second time as in an upgrade
-		if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
+		if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMin}); err != nil {
 			t.Fatal(err)
 		}
 		postgrestest.Exec(t, own, "UPDATE quorate.version SET objects = ''")
@@ -57,6 +57,24 @@ func TestBuiltinsAreWrapped(t *testing.T) {
 	}
 	postgrestest.Exec(t, client, "GRANT EXECUTE ON FUNCTION lo_import(text) TO plain")
 
+	// From the newest level on no ordinary role reaches a built-in function past its wrapper, also by a call that it has stored.
+	postgrestest.Exec(t, client, "CREATE VIEW planted AS SELECT quorate_lo_create(0)", "GRANT SELECT ON planted TO plain")
+	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelMax); err != nil {
+		t.Fatal(err)
+	}
+	postgrestest.Exec(t, client, "SET ROLE plain")
+	refused(t, client, "42883", "SELECT quorate_lo_create(0)")
+	refused(t, client, "42501", "SELECT pg_quorate_builtins.quorate_lo_create(0)")
+	postgrestest.Exec(t, client, "SELECT lo_put(o, 3, 'y'), lo_unlink(o) FROM lo_from_bytea(0, 'x') o", "RESET ROLE")
+	if view := query[string](t, client, "SELECT pg_get_viewdef('planted')"); !strings.Contains(view, "SELECT lo_create(") {
+		t.Errorf("a view keeps its way past the wrapper: %s", view)
+	}
+	postgrestest.Exec(t, client, append(writes, "DROP VIEW planted")...)
+	refused(t, client, "2BP01", "DROP SCHEMA pg_quorate_builtins CASCADE")
+	if after := dump(); after != before {
+		t.Errorf("at the newest level a dump has\n%s\nwant\n%s", after, before)
+	}
+
 	// Default privileges can leave a new object without any. The server must be able to check such an ACL.
 	postgrestest.Exec(t, own, `SELECT quorate.replay_large_object('{"op": "create", "oid": 6, "owner": "postgres", "acl": "{}"}')`)
 	if n := query[int](t, own, "SELECT count(*)::int FROM pg_largeobject_metadata m, aclexplode(m.lomacl) WHERE m.oid = 6"); n != 0 {
@@ -66,7 +84,7 @@ func TestBuiltinsAreWrapped(t *testing.T) {
 	if err := catalog.Uninstall(ctx(t), own, catalog.UninstallOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if n := query[int](t, own, "SELECT count(*)::int FROM pg_proc WHERE proname LIKE 'quorate%' OR prosrc ILIKE '%quorate%'"); n != 0 {
+	if n := query[int](t, own, "SELECT count(*)::int FROM pg_proc WHERE concat(oid::regproc, prosrc) ILIKE '%quorate%'"); n != 0 {
 		t.Errorf("%d functions are left", n)
 	}
 	if after := dump(); after != before {

@@ -142,7 +142,7 @@ const installation = `SELECT string_agg(x, E'\n' ORDER BY x) FROM (
 	UNION ALL SELECT format('trigger %s %s %s %s %s %s', tgrelid::regclass, tgname, tgfoid::regproc, tgenabled, tgisinternal, tgnargs) FROM pg_trigger
 	UNION ALL SELECT format('relation %s %s %s %s', oid::regclass, relreplident, relowner::regrole, ARRAY(SELECT unnest(relacl)::text ORDER BY 1)) FROM pg_class
 		WHERE oid >= 16384 AND relkind IN ('r', 'p', 'v')
-	UNION ALL SELECT format('function %s %s %s %s %s', oid::regprocedure, proowner::regrole, prosecdef, ARRAY(SELECT unnest(proacl)::text ORDER BY 1), hashtext(prosrc)) FROM pg_proc WHERE oid >= 16350
+	UNION ALL SELECT format('function %s %s %s %s %s', oid::regprocedure, proowner::regrole, prosecdef, ARRAY(SELECT unnest(proacl)::text ORDER BY 1), hashtext(prosrc)) FROM pg_proc WHERE oid >= 16320
 	UNION ALL SELECT format('schema %s %s', nspname, nspowner::regrole) FROM pg_namespace WHERE nspname ~ '^quorate'
 	UNION ALL SELECT format('publication %s', to_jsonb(p) - 'oid') FROM pg_publication p
 	UNION ALL SELECT format('%s depends on %s', pg_describe_object(classid, objid, 0), pg_describe_object(refclassid, refobjid, 0)) FROM pg_depend

@@ -20,7 +20,7 @@ var rewrite = flag.Bool("rewrite", false, "write new golden files to testdata")
 
 // ours is a condition on pg_proc p: all functions that Quorate installs, with the wrappers of built-in ones.
 const ours = `(p.pronamespace::regnamespace::text IN ('quorate', 'quorate_fence', 'pg_quorate_slots')
-	OR p.pronamespace = 'pg_catalog'::regnamespace AND p.oid >= 16350)`
+	OR p.pronamespace = 'pg_catalog'::regnamespace AND p.oid >= 16320)`
 
 // checkerBin returns the directory of the programs of a server that has plpgsql_check, or "".
 func checkerBin() string {

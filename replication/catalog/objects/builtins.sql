@@ -1,16 +1,18 @@
--- Neither triggers nor event triggers see the built-in functions that write large objects,
--- logical messages and replication origins. PostgreSQL finds a built-in function by its oid, whatever the catalog says
--- of it, while clients look it up by name. So each gives its name to a wrapper, which runs as
--- the caller and calls it as quorate_NAME. A dump contains neither.
+-- Neither triggers nor event triggers see the built-in functions that write large objects, logical messages and replication
+-- origins. And inet_client_addr describes the sidecar's connection. PostgreSQL finds a built-in function by its oid, whatever the
+-- catalog says of it, while clients look it up by name. So each gives its name to a wrapper, which runs as the caller and calls
+-- it as quorate_NAME. A dump contains neither.
 
--- Clients of the fast path keep the oid of a function, also when their session moves, so a
--- wrapper has the same in every region: 16350 plus its number. initdb stays far below that, and
--- other objects begin at 16384. In a body, ORIGINAL stands for the call of the built-in function.
+-- Clients of the fast path keep the oid of a function, also when their session moves, so a wrapper has the same in every
+-- region: 16350 plus its number, which may be from -30 to 33. initdb stays far below that, and other objects begin at 16384.
+--
+-- In a body, ORIGINAL stands for the call of the built-in function. The wrappers of large objects have SQL bodies, which store
+-- its oid, so that no role needs to know it by name: see hide_originals. The others are in PL/pgSQL.
 CREATE OR REPLACE FUNCTION quorate.wrappers() RETURNS TABLE (wrapper oid, name text, arguments text, body text)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $list$
     WITH shared AS (SELECT
-        'result := ORIGINAL; PERFORM quorate.large_object_created(result); RETURN result;' AS creates,
-        'result := ORIGINAL; PERFORM quorate.large_object_truncated(quorate.large_object_of($1), $2); RETURN result;' AS truncates,
+        'SELECT made FROM ORIGINAL made, quorate.large_object_created(made);' AS creates,
+        'SELECT ORIGINAL; SELECT quorate.large_object_truncated(quorate.large_object_of($1), $2); SELECT 0;' AS truncates,
         'IF $1 AND NOT starts_with($2, ''quorate.'') AND $2 <> ''traceparent'' THEN PERFORM quorate.keep_messages(octet_length($2) + octet_length($3)); '
             'ELSIF NOT $1 THEN PERFORM quorate.check_loose_message(); '
             'ELSIF $2 <> ''traceparent'' AND split_part($2, ''.'', 2) NOT IN (''ddl'', ''generated'', ''local'', ''tag'') THEN '
@@ -21,21 +23,31 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $list$
             'IF $1 AND NOT starts_with($2, ''quorate.local'') THEN PERFORM quorate_pg_logical_emit_message(true, ''quorate.local.padding'', substr($3, 1, 0)); END IF; '
             'RETURN result;' AS emits,
         CASE WHEN current_setting('server_version_num')::integer >= 170000 THEN ', boolean' ELSE '' END AS flush)
-    SELECT (16350 + w.number)::oid, w.name, w.arguments, CASE WHEN w.writes THEN format('PERFORM quorate.enter_large_objects(%L); ', w.name) ELSE '' END || w.body
+    SELECT (16350 + l.number)::oid, l.name, l.arguments,
+           concat('BEGIN ATOMIC ', CASE WHEN l.writes THEN format('SELECT quorate.enter_large_objects(%L); ', l.name) END, l.body, ' END')
       FROM shared, LATERAL (VALUES
         (0, 'lo_creat', 'integer', true, creates),
         (1, 'lo_create', 'oid', true, creates),
         (2, 'lo_from_bytea', 'oid, bytea', true, creates),
         (3, 'lo_import', 'text', true, creates),
         (4, 'lo_import', 'text, oid', true, creates),
-        (5, 'lo_open', 'oid, integer', false, 'result := ORIGINAL; IF $2 & 131072 <> 0 THEN PERFORM quorate.large_object_opened(result, $1); END IF; RETURN result;'), -- INV_WRITE
-        (6, 'lowrite', 'integer, bytea', true, 'result := ORIGINAL; PERFORM quorate.large_object_written(quorate.large_object_of($1), lo_tell64($1) - result, result); RETURN result;'),
-        (7, 'lo_put', 'oid, bigint, bytea', true, 'PERFORM ORIGINAL; PERFORM quorate.large_object_written($1, $2, octet_length($3));'),
+        (5, 'lo_open', 'oid, integer', false, 'SELECT descriptor FROM ORIGINAL descriptor, '
+            'LATERAL (SELECT CASE WHEN $2 & 131072 <> 0 THEN quorate.large_object_opened(descriptor, $1) END OFFSET 0) noted;'), -- INV_WRITE
+        (6, 'lowrite', 'integer, bytea', true, 'SELECT bytes FROM ORIGINAL bytes, quorate.large_object_written(quorate.large_object_of($1), lo_tell64($1) - bytes, bytes);'),
+        (7, 'lo_put', 'oid, bigint, bytea', true, 'SELECT ORIGINAL; SELECT quorate.large_object_written($1, $2, octet_length($3));'),
         (8, 'lo_truncate', 'integer, integer', true, truncates),
         (9, 'lo_truncate64', 'integer, bigint', true, truncates),
-        (10, 'lo_unlink', 'oid', false, 'PERFORM quorate.large_object_goes($1); result := ORIGINAL; PERFORM quorate.large_object_unlinked($1); RETURN result;'),
-        (11, 'pg_logical_emit_message', 'boolean, text, text' || flush, false, emits),
-        (12, 'pg_logical_emit_message', 'boolean, text, bytea' || flush, false, emits)) w (number, name, arguments, writes, body)
+        (10, 'lo_unlink', 'oid', false, 'SELECT quorate.large_object_goes($1); SELECT ORIGINAL; SELECT quorate.large_object_unlinked($1); SELECT 1;')
+      ) l (number, name, arguments, writes, body)
+    UNION ALL
+    SELECT (16350 + w.number)::oid, w.name, w.arguments, w.body
+      FROM shared, LATERAL (VALUES
+        (11, 'pg_logical_emit_message', 'boolean, text, text' || flush, true, emits),
+        (12, 'pg_logical_emit_message', 'boolean, text, bytea' || flush, true, emits),
+        -- The last release would not remove a wrapper that it does not know.
+        (24, 'inet_client_addr', '', quorate.at_newest_level(),
+            'IF current_setting(''quorate.unmutes'', true) IS NULL THEN RETURN ORIGINAL; END IF; RETURN quorate.gateway_client_addr();')
+      ) w (number, name, arguments, due, body) WHERE w.due
     UNION ALL
     SELECT (16350 + o.number)::oid, o.name, o.arguments, format('IF quorate.is_sidecar() THEN %1$s ORIGINAL; ELSE %1$s %2$s; END IF;', o.verb, o.call)
       FROM (VALUES
@@ -52,24 +64,82 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $list$
         (23, 'pg_show_replication_origin_status', '', 'RETURN QUERY SELECT * FROM', 'quorate.origin_status()')) o (number, name, arguments, verb, call)
 $list$;
 
--- callers_of returns the commands that define again what has stored a call of these functions
--- by oid: defaults, views, rules and SQL bodies. The commands name the functions.
-CREATE OR REPLACE FUNCTION quorate.callers_of(functions oid[]) RETURNS text[]
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    WITH call AS (SELECT ':funcid (' || array_to_string(functions, '|') || ') ' AS pattern)
-    SELECT ARRAY(
-        SELECT format('ALTER TABLE ONLY %s ALTER %I SET DEFAULT %s', d.adrelid::regclass, a.attname, pg_get_expr(d.adbin, d.adrelid))
-          FROM call, pg_attrdef d JOIN pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum JOIN pg_class c ON c.oid = d.adrelid
-         WHERE d.adbin::text ~ pattern AND c.relpersistence <> 't'
-        UNION ALL
-        -- From PostgreSQL 16 on, CREATE RULE would leave a view with another text in dumps than CREATE VIEW does.
-        SELECT CASE WHEN r.ev_type = '1' THEN format('CREATE OR REPLACE VIEW %s %s AS %s', c.oid::regclass, 'WITH (' || array_to_string(c.reloptions, ', ') || ')', pg_get_viewdef(c.oid))
-                    ELSE regexp_replace(pg_get_ruledef(r.oid), '^CREATE', 'CREATE OR REPLACE') END
-          FROM call, pg_rewrite r JOIN pg_class c ON c.oid = r.ev_class
-         WHERE (r.oid >= 16384 OR c.oid = 'pg_replication_origin_status'::regclass) AND c.relkind <> 'm' AND c.relpersistence <> 't' AND r.ev_action::text ~ pattern
-        UNION ALL
-        SELECT pg_get_functiondef(p.oid) FROM call, pg_proc p WHERE p.oid >= 16384 AND p.prosqlbody::text ~ pattern)
-$$;
+-- wrapped_builtins lists the wrappers that are in place, each with its built-in function.
+CREATE OR REPLACE VIEW quorate.wrapped_builtins AS
+    SELECT w.oid AS wrapper, o.oid AS original, w.proname AS name
+      FROM pg_catalog.pg_proc w JOIN pg_catalog.pg_proc o ON o.proname = ('quorate_' || w.proname)::name AND o.proargtypes = w.proargtypes AND o.oid < 16320
+     WHERE w.oid BETWEEN 16320 AND 16383;
+
+-- replace_in_tree is replace for a stored expression, which no cast makes of a text.
+CREATE OR REPLACE FUNCTION quorate.replace_in_tree(pg_node_tree, text, text) RETURNS pg_node_tree
+LANGUAGE internal IMMUTABLE STRICT AS 'replace_text';
+
+-- rebind_calls makes each stored call of one of some functions a call of the one at the same place in another list. It
+-- changes the stored expressions, because the commands that define them again would read whole tables, and a materialized view has
+-- none. Quorate's own objects keep their calls of the built-in functions.
+CREATE OR REPLACE FUNCTION quorate.rebind_calls(sources oid[], targets oid[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    pattern CONSTANT text := ':funcid (' || array_to_string(sources, '|') || ') ';
+    ours    CONSTANT oid[] := ARRAY(SELECT n.oid FROM pg_namespace n WHERE n.nspname IN ('quorate', 'quorate_fence') AND sources[1] < 16320);
+    place   record;
+    call    record;
+BEGIN
+    FOR place IN SELECT * FROM (VALUES
+            ('pg_attrdef', 'adbin', 'adrelid', 'true'),
+            ('pg_constraint', 'conbin', 'conrelid', 'true'),
+            ('pg_policy', 'polqual', 'polrelid', 'true'),
+            ('pg_policy', 'polwithcheck', 'polrelid', 'true'),
+            ('pg_proc', 'proargdefaults', '0', 'true'),
+            ('pg_proc', 'prosqlbody', '0', 'pronamespace <> ALL ($4)'),
+            ('pg_rewrite', 'ev_action', 'ev_class', 'true'),
+            ('pg_rewrite', 'ev_qual', 'ev_class', 'true'),
+            ('pg_statistic_ext', 'stxexprs', 'stxrelid', 'true'),
+            ('pg_trigger', 'tgqual', 'tgrelid', 'tgfoid NOT IN (SELECT p.oid FROM pg_proc p WHERE p.pronamespace = ANY ($4))'),
+            ('pg_type', 'typdefaultbin', '0', 'true')) p (catalog, tree, relation, condition) LOOP
+        FOR call IN EXECUTE format($find$
+                SELECT o.oid, c.oid::regclass AS relation, c.relpersistence, f.source, f.target
+                  FROM (SELECT oid, %2$I::text AS tree, %3$s::oid AS relation FROM %1$I
+                         WHERE (oid >= 16384 OR %3$s = 'pg_replication_origin_status'::regclass) AND %4$s OFFSET 0) o
+                  JOIN unnest($2, $3) f (source, target) ON strpos(o.tree, format(':funcid %%s ', f.source)) > 0
+                  LEFT JOIN pg_class c ON c.oid = o.relation
+                 WHERE o.tree ~ $1 ORDER BY c.oid$find$, place.catalog, place.tree, place.relation, place.condition)
+            USING pattern, sources, targets, ours LOOP
+            -- No session may be using the old expression. Unlike LOCK, this locks any kind of relation, and no other.
+            IF call.relpersistence <> 't' THEN
+                EXECUTE format('ALTER TABLE %s OWNER TO %s', call.relation, (SELECT c.relowner::regrole FROM pg_class c WHERE c.oid = call.relation));
+            END IF;
+            EXECUTE format('UPDATE %I SET %2$I = quorate.replace_in_tree(%2$I, $2, $3) WHERE oid = $1', place.catalog, place.tree)
+              USING call.oid, format(':funcid %s ', call.source), format(':funcid %s ', call.target);
+            UPDATE pg_class c SET relname = c.relname WHERE c.oid = call.relation; -- makes all sessions read it again
+            DELETE FROM pg_depend d WHERE d.classid = place.catalog::regclass AND d.objid = call.oid
+               AND d.refclassid = 'pg_proc'::regclass AND d.refobjid IN (call.source, call.target);
+            INSERT INTO pg_depend SELECT place.catalog::regclass, call.oid, 0, 'pg_proc'::regclass, call.target, 0, 'n' WHERE call.target >= 16320;
+        END LOOP;
+    END LOOP;
+    -- No plan depends on a built-in function. This makes all sessions forget theirs.
+    UPDATE pg_namespace SET nspname = nspname WHERE nspname = 'pg_catalog';
+END $$;
+
+-- hide_originals moves the built-in functions that write large objects into a schema on which no role has USAGE, or back. A wrapper
+-- runs as its caller, so each role that may call it may also execute the original, and would write past the log. But to name
+-- a function, or to call it by the fast path, takes that privilege. The schema cannot be dropped, because these functions cannot.
+CREATE OR REPLACE FUNCTION quorate.hide_originals(hide boolean) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    hideout oid := to_regnamespace('pg_quorate_builtins');
+BEGIN
+    IF hide AND hideout IS NULL THEN
+        INSERT INTO pg_namespace (oid, nspname, nspowner) VALUES (pg_nextoid('pg_namespace', 'oid', 'pg_namespace_oid_index'), 'pg_quorate_builtins', 10)
+            RETURNING oid INTO hideout;
+        UPDATE pg_proc p SET pronamespace = hideout FROM quorate.wrapped_builtins b WHERE p.oid = b.original AND b.name ^@ 'lo';
+        INSERT INTO pg_depend SELECT p.tableoid, p.oid, 0, 'pg_namespace'::regclass, hideout, 0, 'n' FROM pg_proc p WHERE p.pronamespace = hideout;
+    ELSIF NOT hide AND hideout IS NOT NULL THEN
+        UPDATE pg_proc SET pronamespace = 'pg_catalog'::regnamespace WHERE pronamespace = hideout AND oid < 16320;
+        DELETE FROM pg_depend WHERE refclassid = 'pg_namespace'::regclass AND refobjid = hideout AND objid < 16320;
+        DROP SCHEMA pg_quorate_builtins;
+    END IF;
+END $$;
 
 -- move_privileges makes the privileges of one function those of another. A dump has them under
 -- the name that clients use.
@@ -93,9 +163,8 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     f record;
 BEGIN
-    FOR f IN SELECT o.oid, w.proacl FROM pg_proc w JOIN pg_proc o ON o.proname = ('quorate_' || w.proname)::name AND o.proargtypes = w.proargtypes AND o.pronamespace = w.pronamespace
-              WHERE w.oid BETWEEN 16350 AND 16383
-                AND w.proacl::text IS DISTINCT FROM (SELECT i.initprivs::text FROM pg_init_privs i WHERE i.classoid = 'pg_proc'::regclass AND i.objoid = o.oid) LOOP
+    FOR f IN SELECT b.original AS oid, w.proacl FROM quorate.wrapped_builtins b JOIN pg_proc w ON w.oid = b.wrapper
+              WHERE w.proacl::text IS DISTINCT FROM (SELECT i.initprivs::text FROM pg_init_privs i WHERE i.classoid = 'pg_proc'::regclass AND i.objoid = b.original) LOOP
         UPDATE pg_proc SET proacl = f.proacl WHERE oid = f.oid;
         DELETE FROM pg_init_privs WHERE classoid = 'pg_proc'::regclass AND objoid = f.oid;
         INSERT INTO pg_init_privs SELECT f.oid, 'pg_proc'::regclass, 0, 'i', f.proacl WHERE f.proacl IS NOT NULL;
@@ -135,62 +204,65 @@ BEGIN
     END IF;
 END $$;
 
--- wrap_builtins puts the wrappers in place, unless they are there. Those of origins run as their owner: the privilege to call
--- the wrapper is all that a client needs.
+-- wrapper_definition returns the command that creates a wrapper. That has the volatility and the parallel safety of the built-in function,
+-- unless only the wrapper writes tables. Those of origins run as their owner: the privilege to call the wrapper is all that a client needs.
+CREATE OR REPLACE FUNCTION quorate.wrapper_definition(original oid, name text, body text) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT concat_ws(' ', format('CREATE FUNCTION pg_catalog.%I(%s) RETURNS %s', name, pg_get_function_arguments(p.oid), result),
+               CASE p.provolatile WHEN 'i' THEN 'IMMUTABLE' WHEN 's' THEN 'STABLE' END,
+               CASE WHEN name ^@ 'pg_replication_origin_xact' THEN NULL WHEN p.proparallel = 's' THEN 'PARALLEL SAFE' WHEN p.proparallel = 'r' THEN 'PARALLEL RESTRICTED' END,
+               CASE WHEN p.proisstrict THEN 'STRICT' END, CASE WHEN name LIKE '%origin%' THEN 'SECURITY DEFINER' END,
+               CASE WHEN body ^@ 'BEGIN ATOMIC' THEN code
+                    ELSE format('LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS %L',
+                                format('%s BEGIN %s END', CASE WHEN body ~ 'result :=' THEN format('DECLARE result %s;', result) END, code)) END)
+      FROM pg_proc p, pg_get_function_result(p.oid) result,
+           replace(body, 'ORIGINAL', format('%I(%s)', 'quorate_' || name, (SELECT string_agg('$' || n, ', ') FROM generate_series(1, p.pronargs) n))) code
+     WHERE p.oid = original
+$$;
+
+-- wrap_builtins puts the wrappers in place, unless they are there.
 CREATE OR REPLACE FUNCTION quorate.wrap_builtins() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $make$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    originals oid[];
-    callers   text[];
-    command   text;
-    f         record;
-    made      oid;
+    f       record;
+    made    oid;
+    changed boolean := false;
 BEGIN
-    originals := ARRAY(SELECT p.oid FROM quorate.wrappers() w JOIN pg_proc p ON p.oid = to_regprocedure(format('pg_catalog.%I(%s)', w.name, w.arguments)) WHERE p.oid < 16350);
-    IF originals <> '{}' THEN
-        callers := quorate.callers_of(originals);
-        FOR f IN SELECT w.*, p.oid, p.pronargs, pg_get_function_result(p.oid) AS result, pg_get_function_arguments(p.oid) AS declared
-                   FROM quorate.wrappers() w JOIN pg_proc p ON p.oid = to_regprocedure(format('pg_catalog.%I(%s)', w.name, w.arguments)) WHERE p.oid = ANY (originals) LOOP
-            EXECUTE format('ALTER FUNCTION pg_catalog.%I(%s) RENAME TO %I', f.name, f.arguments, 'quorate_' || f.name);
-            EXECUTE format('CREATE FUNCTION pg_catalog.%I(%s) RETURNS %s LANGUAGE plpgsql %s SET search_path = pg_catalog, pg_temp AS %L', f.name, f.declared, f.result,
-                CASE WHEN f.name LIKE '%origin%' THEN 'STRICT SECURITY DEFINER' ELSE 'STRICT' END,
-                format('%s BEGIN %s END', CASE WHEN f.body ~ 'result :=' THEN format('DECLARE result %s;', f.result) END, replace(f.body, 'ORIGINAL',
-                    format('%I(%s)', 'quorate_' || f.name, (SELECT string_agg('$' || n, ', ') FROM generate_series(1, f.pronargs) n)))));
-            made := to_regprocedure(format('pg_catalog.%I(%s)', f.name, f.arguments));
-            UPDATE pg_proc SET oid = f.wrapper, proowner = 10 WHERE oid = made;
-            UPDATE pg_depend SET objid = f.wrapper WHERE classid = 'pg_proc'::regclass AND objid = made;
-            DELETE FROM pg_shdepend WHERE classid = 'pg_proc'::regclass AND objid = made AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database());
-            PERFORM quorate.move_privileges(f.oid, f.wrapper);
-        END LOOP;
-        FOREACH command IN ARRAY callers LOOP
-            EXECUTE command;
-        END LOOP;
-        -- No plan depends on a built-in function. This makes all sessions forget theirs.
-        UPDATE pg_namespace SET nspname = nspname WHERE nspname = 'pg_catalog';
+    FOR f IN SELECT w.*, p.oid FROM quorate.wrappers() w JOIN pg_proc p ON p.oid = to_regprocedure(format('pg_catalog.%I(%s)', w.name, w.arguments)) WHERE p.oid < 16320 LOOP
+        EXECUTE format('ALTER FUNCTION pg_catalog.%I(%s) RENAME TO %I', f.name, f.arguments, 'quorate_' || f.name);
+        EXECUTE quorate.wrapper_definition(f.oid, f.name, f.body);
+        made := to_regprocedure(format('pg_catalog.%I(%s)', f.name, f.arguments));
+        UPDATE pg_proc SET oid = f.wrapper, proowner = 10 WHERE oid = made;
+        UPDATE pg_depend SET objid = f.wrapper WHERE classid = 'pg_proc'::regclass AND objid = made;
+        DELETE FROM pg_shdepend WHERE classid = 'pg_proc'::regclass AND objid = made AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database());
+        PERFORM quorate.move_privileges(f.oid, f.wrapper);
+        changed := true;
+    END LOOP;
+    IF changed THEN -- as it is when the newest level is reached. The last release looks for the originals in pg_catalog.
+        PERFORM quorate.hide_originals(quorate.at_newest_level());
+        PERFORM quorate.rebind_calls(array_agg(b.original), array_agg(b.wrapper)) FROM quorate.wrapped_builtins b;
     END IF;
     PERFORM quorate.align_wrapped(), quorate.bypass_wrappers();
-END $make$;
+END $$;
 
--- unwrap_builtins removes the wrappers, also those of earlier versions, which refused.
+-- unwrap_builtins removes the wrappers, also those of earlier versions, which refused and had any oid.
 CREATE OR REPLACE FUNCTION quorate.unwrap_builtins() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    wrappers oid[] := ARRAY(SELECT to_regprocedure(format('pg_catalog.%I(%s)', w.name, w.arguments)) FROM quorate.wrappers() w
-                             WHERE to_regprocedure(format('pg_catalog.%I(%s)', 'quorate_' || w.name, w.arguments)) IS NOT NULL);
-    callers  text[] := CASE WHEN wrappers <> '{}' THEN quorate.callers_of(wrappers) ELSE '{}' END;
-    command  text;
-    f        record;
+    pairs quorate.wrapped_builtins[];
+    f     record;
 BEGIN
-    FOR f IN SELECT w.oid, w.proname, o.oid AS original FROM pg_proc w
-               JOIN pg_proc o ON o.proname = ('quorate_' || w.proname)::name AND o.proargtypes = w.proargtypes AND o.pronamespace = w.pronamespace WHERE w.oid = ANY (wrappers) LOOP
-        IF f.oid < 16384 THEN
-            PERFORM quorate.move_privileges(f.oid, f.original);
+    PERFORM quorate.hide_originals(false);
+    pairs := ARRAY(SELECT (w.oid, o.oid, w.proname)::quorate.wrapped_builtins FROM pg_proc o
+                           JOIN pg_proc w ON w.proname = substr(o.proname, 9)::name AND w.proargtypes = o.proargtypes AND w.pronamespace = o.pronamespace
+                          WHERE o.oid < 16320 AND starts_with(o.proname, 'quorate_'));
+    PERFORM quorate.rebind_calls(array_agg(b.wrapper), array_agg(b.original)) FROM unnest(pairs) b HAVING count(*) > 0;
+    FOR f IN SELECT * FROM unnest(pairs) LOOP
+        IF f.wrapper < 16384 THEN
+            PERFORM quorate.move_privileges(f.wrapper, f.original);
         END IF;
-        UPDATE pg_proc SET proname = 'quorate_wrapper_' || f.proname WHERE oid = f.oid;
-        UPDATE pg_proc SET proname = f.proname WHERE oid = f.original;
-    END LOOP;
-    FOREACH command IN ARRAY callers || ARRAY(SELECT format('DROP FUNCTION %s', w::regprocedure) FROM unnest(wrappers) w) LOOP
-        EXECUTE command;
+        EXECUTE format('DROP FUNCTION %s', f.wrapper::regprocedure);
+        UPDATE pg_proc SET proname = f.name WHERE oid = f.original;
     END LOOP;
     PERFORM quorate.bypass_wrappers();
     UPDATE pg_proc SET prolang = (SELECT oid FROM pg_language WHERE lanname = 'c'), probin = '$libdir/lo', prosrc = 'lo_manage'

@@ -28,18 +28,39 @@ CREATE OR REPLACE VIEW quorate.clients WITH (security_barrier) AS
       FROM quorate.backends() b LEFT JOIN quorate.client c ON c.pid = b.pid AND c.opened_at >= b.backend_start
      WHERE b.datname = pg_catalog.current_database() OR NOT quorate.is_further();
 
--- client_addr is inet_client_addr for sessions that may come through a gateway. The sidecar gives such a session the address
--- in its start-up packet, under a name that it derives from the database's key (catalog.ClientSetting). PostgreSQL lists
--- no custom settings, so a client can neither learn the name nor set it, and RESET ALL keeps the value.
---
--- If the sidecar did not know the address or the key, the connection's own address would be the sidecar's. Every gateway
--- sets quorate.unmutes, which then exists for the rest of the session.
+-- told_client_addr returns the address that the sidecar has given a gateway's session in its start-up packet, under a name that it
+-- derives from the database's key (catalog.ClientSetting). PostgreSQL lists no custom settings, so a client can neither learn the
+-- name nor set it, and RESET ALL keeps the value. The name must not become a constant, which debug_print_plan would show.
+CREATE OR REPLACE FUNCTION quorate.told_client_addr() RETURNS inet
+LANGUAGE plpgsql STABLE PARALLEL RESTRICTED AS $$
+BEGIN
+    RETURN (SELECT current_setting(concat('quorate.client_', encode(substr(sha256('client'::bytea || i.ddl_key), 1, 16), 'hex')), true)::inet
+              FROM quorate.identity i);
+END $$;
+
+-- connection_addr is the built-in inet_client_addr, whether or not that has its wrapper.
+CREATE OR REPLACE FUNCTION quorate.connection_addr() RETURNS inet
+LANGUAGE internal STABLE PARALLEL RESTRICTED AS 'inet_client_addr';
+
+-- gateway_client_addr is what the wrapper of inet_client_addr returns in a gateway's session. Every gateway sets quorate.unmutes,
+-- which then exists for the rest of the session. A policy would take null for a client on the server's own machine.
+CREATE OR REPLACE FUNCTION quorate.gateway_client_addr() RETURNS inet
+LANGUAGE plpgsql STABLE PARALLEL RESTRICTED SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    address CONSTANT inet := quorate.told_client_addr();
+BEGIN
+    IF address IS NULL THEN
+        RAISE object_not_in_prerequisite_state USING MESSAGE = 'the address of this session''s client is not known', HINT = 'Connect again.';
+    END IF;
+    RETURN address;
+END $$;
+
+-- client_addr returns null instead. If the sidecar did not know the address or the key, the connection's own would be the sidecar's.
 CREATE OR REPLACE FUNCTION quorate.client_addr() RETURNS inet
 LANGUAGE plpgsql STABLE PARALLEL RESTRICTED SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    own CONSTANT inet := quorate.connection_addr();
 BEGIN
-    RETURN coalesce(
-        (SELECT current_setting(concat('quorate.client_', encode(substr(sha256('client'::bytea || i.ddl_key), 1, 16), 'hex')), true)::inet
-           FROM quorate.identity i),
-        CASE WHEN current_setting('quorate.unmutes', true) IS NULL OR NOT (inet_client_addr() <<= '127.0.0.0/8' OR inet_client_addr() = inet_server_addr())
-             THEN inet_client_addr() END);
+    RETURN coalesce(quorate.told_client_addr(),
+        CASE WHEN current_setting('quorate.unmutes', true) IS NULL OR NOT (own <<= '127.0.0.0/8' OR own = inet_server_addr()) THEN own END);
 END $$;

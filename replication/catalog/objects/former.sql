@@ -35,7 +35,7 @@ DROP FUNCTION IF EXISTS
     quorate.about_invalid_index(text), quorate.add_trigger(oid, name, oid, integer, "char", pg_node_tree),
     quorate.admit_ddl(text, text, text, boolean), quorate.announce_globals(boolean), quorate.as_elsewhere(text, text), quorate.attach_announce(oid),
     quorate.attach_announce_all(), quorate.await_ddl(), quorate.await_writers(text), quorate.collect_effects(text, jsonb, oid[], text, boolean, text),
-    quorate.command_objects(text), quorate.committed_slot(text), quorate.dependency_keys(text, text[]), quorate.detached(oid, text, text),
+    quorate.callers_of(oid[]), quorate.command_objects(text), quorate.committed_slot(text), quorate.dependency_keys(text, text[]), quorate.detached(oid, text, text),
     quorate.due_privileges(text, name, name, oid, integer), quorate.early_holders(text[], boolean), quorate.fixed_bounds(oid[], text),
     quorate.fixed_checks(oid[], oid[]), quorate.fixed_defaults(oid[]), quorate.guard_enums(), quorate.has_time_word(text), quorate.identify(oid),
     quorate.inspect_tables(text, oid[], oid[], boolean), quorate.keep_event_trigger(name), quorate.keep_globals(text[], text[]),

@@ -99,7 +99,7 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION quorate.large_object_truncated(object oid, bytes bigint) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_quorate_builtins, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     descriptor integer;
 BEGIN
@@ -167,7 +167,7 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION quorate.large_object_unlinked(object oid) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_quorate_builtins, pg_temp SET enable_seqscan = off SET jit = off AS $$
 BEGIN
     PERFORM quorate.enter_large_objects('lo_unlink');
     -- This fails if the object exists, and keeps others from creating it until the commit.
@@ -188,7 +188,7 @@ END $$;
 -- replay_large_object applies one of these messages. It writes the catalogs itself: lo_create would
 -- choose owner and privileges, and lo_unlink keeps a lock for each object, too many for a batch.
 CREATE OR REPLACE FUNCTION quorate.replay_large_object(message jsonb) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_quorate_builtins, pg_temp AS $$
 DECLARE
     object     CONSTANT oid := message->>'oid';
     class      CONSTANT oid := 'pg_largeobject'::regclass;

@@ -3,7 +3,7 @@
 CREATE ROLE quorate_probe;
 DO $$
 DECLARE
-    put    CONSTANT text := format('SELECT %s($1, $2, $3)', coalesce(to_regproc('pg_catalog.quorate_lo_put'), to_regproc('pg_catalog.lo_put')));
+    put    CONSTANT text := format('SELECT %s($1, $2, $3)', (SELECT oid::regproc FROM pg_proc WHERE proname IN ('lo_put', 'quorate_lo_put') AND oid < 16320));
     page   CONSTANT integer := current_setting('block_size')::integer / 4;
     object CONSTANT oid := pg_nextoid('pg_largeobject_metadata', 'oid', 'pg_largeobject_metadata_oid_index');
 BEGIN
