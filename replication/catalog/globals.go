@@ -151,7 +151,14 @@ func applyGlobals(ctx context.Context, conn globals.Conn, want globals.State, be
 	var now AppliedGlobals
 	var recorded map[uint32]string
 	created := known.PutAside
-	err := conn.QueryRow(ctx, `SELECT coalesce(g.mark, 0), (SELECT jsonb_object_agg(key, value) FROM jsonb_each_text(quorate.recorded_roles()) WHERE $1::text[] IS NULL OR value = ANY ($1)),
+	news, taken, err := dueTopics(ctx, conn, want)
+	if err != nil {
+		return now, globals.Outcome{}, err
+	}
+	if known.Topics = taken; len(taken) > 0 { // their privileges may name any role
+		known.Changed = nil
+	}
+	err = conn.QueryRow(ctx, `SELECT coalesce(g.mark, 0), (SELECT jsonb_object_agg(key, value) FROM jsonb_each_text(quorate.recorded_roles()) WHERE $1::text[] IS NULL OR value = ANY ($1)),
 		g.event_triggers, `+present+" FROM quorate.globals g", known.Changed).
 		Scan(&now.Mark, &recorded, &known.EventTriggers, &now.Roles, &now.EventTriggers)
 	if err != nil {
@@ -203,6 +210,9 @@ func applyGlobals(ctx context.Context, conn globals.Conn, want globals.State, be
 	}
 	outcome, err := globals.Apply(ctx, conn, want, known)
 	if err != nil {
+		return now, outcome, err
+	}
+	if err := keepTopics(ctx, conn, news, taken, outcome); err != nil {
 		return now, outcome, err
 	}
 	if err := giveBack(ctx, conn, given, &outcome); err != nil { // Apply has made the roles again that were dropped since

@@ -96,6 +96,7 @@ var objectFiles = []string{
 	"role_changes",
 	"databases",
 	"clients",
+	"topics",
 	"globals",
 	"indexes",
 	"ahead",
@@ -345,6 +346,9 @@ func dropEventTriggers(ctx context.Context, tx pgx.Tx) error {
 // ownNames fills patterns of package ownname into SQL.
 var ownNames = strings.NewReplacer("/* ownname.Origin */", ownname.Origin, "/* ownname.LastingSlot */", ownname.LastingSlot)
 
+// globalsQueries fills queries of package globals into SQL.
+var globalsQueries = strings.NewReplacer("/* globals.Query */", globals.Query, "/* globals.FurtherOIDs */", globals.FurtherOIDs)
+
 // replaceObjects upgrades functions, views and event triggers to this binary's version.
 func replaceObjects(ctx context.Context, tx pgx.Tx) error {
 	digest := sha256.New()
@@ -354,7 +358,7 @@ func replaceObjects(ctx context.Context, tx pgx.Tx) error {
 		if err != nil {
 			return err
 		}
-		texts[i] = strings.Replace(levelNumbers.Replace(sqlnotice.Fill(string(b))), "/* globals.Query */", globals.Query, 1)
+		texts[i] = globalsQueries.Replace(levelNumbers.Replace(sqlnotice.Fill(string(b))))
 		texts[i] = partitionkey.Fill(pgversion.FillLists(ownNames.Replace(texts[i])))
 		digest.Write([]byte(texts[i]))
 	}

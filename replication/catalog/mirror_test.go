@@ -20,6 +20,7 @@ type mirror struct {
 	own, client, other *pgx.Conn
 	follower, scratch  *pgx.Conn // scratch is another database of the follower's server
 	applied            *catalog.AppliedGlobals
+	takes              []string        // see globals.State
 	outcome            globals.Outcome // of the last State
 	partial, whole     int             // how many States were applied
 }
@@ -71,6 +72,7 @@ func (m *mirror) apply(t *testing.T, tx pgx.Tx, content []byte) error {
 	} else if m.partial++; json.Unmarshal(content, &globals.State{}) == nil {
 		t.Error("an earlier version would take a partial State for a whole one")
 	}
+	want.Takes = m.takes
 	applied, outcome, err := catalog.ApplyGlobals(ctx(t), tx, want, m.applied, true)
 	m.applied, m.outcome = &applied, outcome
 	return err

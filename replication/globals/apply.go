@@ -24,6 +24,8 @@ type Known struct {
 	PutAside bool     // a role that cannot be dropped loses its rights and its name; see application.putAside
 	// Changed, unless it is nil, names the only roles in which the server can differ from the State. It needs Before.
 	Changed []string
+	// Topics are the values that the server is to get. They need a database with Quorate, and Changed must be nil.
+	Topics Topics
 
 	Bootstrap     string   // the bootstrap superuser; read from the server
 	Login         string   // the role that logged in, if it is no superuser itself; read from the server
@@ -63,18 +65,10 @@ func Apply(ctx context.Context, conn Conn, want State, known Known) (Outcome, er
 	if want.Only != nil {
 		return Outcome{}, errors.New("apply roles and settings: the state has only some of the roles")
 	}
-	if _, err := conn.Exec(ctx, quiet); err != nil {
-		return Outcome{}, fmt.Errorf("apply roles and settings: %w", err)
-	}
-	var here string
-	err := conn.QueryRow(ctx, `SELECT current_database(), (SELECT rolname FROM pg_catalog.pg_roles WHERE oid = 10),
-		ARRAY(SELECT rolname::text FROM pg_catalog.pg_roles WHERE rolname LIKE 'pg\_%'), current_setting('server_version_num')::int >= 160000,
-		coalesce((SELECT rolname FROM pg_catalog.pg_roles WHERE rolname = session_user AND NOT rolsuper), '')`).
-		Scan(&here, &known.Bootstrap, &known.Predefined, &known.GrantorsCount, &known.Login)
+	a, here, err := begin(ctx, conn, &known)
 	if err != nil {
-		return Outcome{}, fmt.Errorf("apply roles and settings: %w", err)
+		return Outcome{}, err
 	}
-	a := &application{ctx: ctx, conn: conn, done: map[string]bool{}, failed: map[string]string{}}
 	if known.Changed != nil {
 		want, known.Before = a.compareOnly(known.Changed, *known.Before, want), nil // nothing was changed here alone
 	}
@@ -145,6 +139,21 @@ func Apply(ctx context.Context, conn Conn, want State, known Known) (Outcome, er
 	return Outcome{Problems: a.problems(), Stray: a.changed(strays)}, nil
 }
 
+// begin reads what Known has from the server, and the name of the current database.
+func begin(ctx context.Context, conn Conn, known *Known) (_ *application, here string, err error) {
+	if _, err := conn.Exec(ctx, quiet); err != nil {
+		return nil, "", fmt.Errorf("apply roles and settings: %w", err)
+	}
+	err = conn.QueryRow(ctx, `SELECT current_database(), (SELECT rolname FROM pg_catalog.pg_roles WHERE oid = 10),
+		ARRAY(SELECT rolname::text FROM pg_catalog.pg_roles WHERE rolname LIKE 'pg\_%'), current_setting('server_version_num')::int >= 160000,
+		coalesce((SELECT rolname FROM pg_catalog.pg_roles WHERE rolname = session_user AND NOT rolsuper), '')`).
+		Scan(&here, &known.Bootstrap, &known.Predefined, &known.GrantorsCount, &known.Login)
+	if err != nil {
+		return nil, "", fmt.Errorf("apply roles and settings: %w", err)
+	}
+	return &application{ctx: ctx, conn: conn, done: map[string]bool{}, failed: map[string]string{}, withTopics: len(known.Topics) > 0}, here, nil
+}
+
 // application runs steps, each isolated so that its failure does not affect the others.
 type application struct {
 	ctx    context.Context
@@ -154,6 +163,8 @@ type application struct {
 	aside  map[string]string // dropped roles whose names others took over: what they are called until they are dropped here
 	only   []string          // the roles that are read from the server; nil: all
 	others []Role            // the remaining ones
+
+	withTopics bool // the server's topics are read too
 }
 
 // rename renames the roles that came from leaders and still have their old names here.

@@ -11,6 +11,7 @@
 //   - A server's own roles are left alone: the bootstrap superuser, and the role the
 //     sidecar connects as. Where another region's is needed here, it is made without
 //     LOGIN and without a password; one that is here already keeps them.
+//     Only a Topic changes the bootstrap superuser's password or settings.
 //   - A role is dropped only if a State had it before, or it was created here since the
 //     last one: what exists in one region alone, from before it joined, stays.
 //   - Objects follow the role, not its name: a role that was dropped leaves nothing to one
@@ -23,5 +24,5 @@
 //   - Verifiers are in no text: not in a statement, an error, a Problem or what a State
 //     prints. PostgreSQL is told to log no statement meanwhile.
 //
-// Left out: tablespaces, and of other databases all but the settings of roles.
+// Left out: tablespaces, and of local databases all but the settings of roles.
 package globals

@@ -79,6 +79,9 @@ func (s State) mentioned() []string {
 // read returns the State of the server, as far as it is compared.
 func (a *application) read() (State, error) {
 	have, err := read(a.ctx, a.conn, a.only)
+	if err == nil && a.withTopics {
+		have.ownTopics, err = readTopics(a.ctx, a.conn)
+	}
 	if a.only != nil {
 		found := index(have.Roles)
 		have.Roles = append(without(a.others, func(r Role) bool { return found[r.Name] != nil }), have.Roles...)

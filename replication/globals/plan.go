@@ -46,10 +46,14 @@ func index(roles []Role) map[string]*Role {
 	return m
 }
 
+func newPlanner(have, want State, known Known, here string) *planner {
+	return &planner{have: have, want: want, known: known, here: here, mine: index(have.Roles), theirs: index(want.Roles)}
+}
+
 // plan returns the steps, in order. Steps that fail are retried after the others.
 func plan(have, want State, known Known, here string) []step {
 	have, want = common(have, want)
-	p := &planner{have: have, want: want, known: known, here: here, mine: index(have.Roles), theirs: index(want.Roles)}
+	p := newPlanner(have, want, known, here)
 	if !want.WithoutRoles || want.Further {
 		p.roles()
 		p.memberships()
@@ -64,6 +68,7 @@ func plan(have, want State, known Known, here string) []step {
 	if !want.WithoutRoles {
 		p.parameters()
 		p.otherDatabases()
+		p.topics()
 	}
 	if !want.RolesOnly {
 		p.connectionLimit()
@@ -118,6 +123,7 @@ func stray(have State, known Known, here string) []string {
 	if known.Before == nil {
 		return names
 	}
+	known.Topics = nil // they are the leader's changes
 	for _, s := range append(plan(have, *known.Before, known, here), drops(have, *known.Before, known)...) {
 		if !slices.Contains(known.Failed, s.name) {
 			names = append(names, s.name)
@@ -255,7 +261,7 @@ func reassignments(changes []Change, have State, aside map[string]string) (steps
 // drops returns the steps that drop the roles of earlier States that are missing from
 // this one.
 func drops(have, want State, known Known) []step {
-	p := planner{have: have, want: want, known: known, mine: index(have.Roles), theirs: index(want.Roles)}
+	p := newPlanner(have, want, known, "")
 	if want.WithoutRoles {
 		return nil
 	}
@@ -462,7 +468,7 @@ func (p *planner) database() {
 		p.add("comment on the database", "COMMENT ON "+on+" IS "+literal(p.want.Comment))
 	}
 	p.labels("the database", "pg_database", "datname", p.here, p.have.Labels, p.want.Labels)
-	p.privileges(on, p.have.Privileges, p.want.Privileges)
+	p.privileges(on, p.have.Owner, p.have.Privileges, p.want.Privileges)
 }
 
 func (p *planner) parameters() {
@@ -478,16 +484,16 @@ func (p *planner) parameters() {
 	}
 	have, want := by(p.have.Parameters), by(p.want.Parameters)
 	for _, name := range sortedKeys(have, want) {
-		p.privileges("PARAMETER "+pgx.Identifier(strings.Split(name, ".")).Sanitize(), have[name], want[name])
+		p.privileges("PARAMETER "+pgx.Identifier(strings.Split(name, ".")).Sanitize(), p.have.Owner, have[name], want[name])
 	}
 }
 
 // privileges makes the grants equal. Revoking a privilege also revokes its grant
 // option.
-func (p *planner) privileges(on string, have, want []Privilege) {
+func (p *planner) privileges(on, owner string, have, want []Privilege) {
 	as := func(x Privilege, sql string) {
 		s := step{name: strings.ToLower(sql[:strings.IndexByte(sql, ' ')]) + " " + x.Privilege + " on " + on, statements: []statement{{sql: sql}}}
-		if x.Grantor != "" && x.Grantor != p.have.Owner {
+		if x.Grantor != "" && x.Grantor != owner {
 			s.statements = p.actingAs(x.Grantor, statement{sql: sql})
 		}
 		p.steps = append(p.steps, s)

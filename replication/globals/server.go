@@ -32,6 +32,7 @@ type Server struct {
 	// Databases names the other databases. Settings are what roles have in them.
 	Databases []string          `json:"databases"`
 	Settings  []DatabaseSetting `json:"settings"`
+	Topics    Topics            `json:"topics,omitempty"` // see State.Topics
 }
 
 // DatabaseSetting is the result of ALTER ROLE … IN DATABASE … SET for a database that is not
@@ -84,10 +85,8 @@ func (p *planner) connectionLimit() {
 	}
 	const name = "connection limit of the database"
 	limit := p.want.Server.ConnectionLimit
-	if p.known.Login != "" && limit >= 0 && limit < SidecarSessionsMax {
-		// This region could not even connect to replay the command that raises the limit.
-		p.add(name, fmt.Sprintf(`DO $$ BEGIN RAISE 'a limit of %d would keep the sidecar out, whose role is no superuser: allow %d or more, and limit the roles of clients'; END $$`,
-			limit, SidecarSessionsMax))
+	if p.keepsSidecarOut(limit) { // This region could not even connect to replay the command that raises the limit.
+		p.refuseLimit(name, limit)
 		return
 	}
 	p.add(name, fmt.Sprintf(`DO $$ BEGIN
@@ -98,6 +97,16 @@ func (p *planner) connectionLimit() {
 		ELSE
 			EXECUTE pg_catalog.format('ALTER DATABASE %%I CONNECTION LIMIT %[2]d', pg_catalog.current_database());
 		END IF; END $$`, LimitSetting, limit))
+}
+
+func (p *planner) keepsSidecarOut(limit int) bool {
+	return p.known.Login != "" && limit >= 0 && limit < SidecarSessionsMax
+}
+
+// refuseLimit adds a step that fails, and so reports a limit that keepsSidecarOut.
+func (p *planner) refuseLimit(name string, limit int) {
+	p.add(name, fmt.Sprintf(`DO $$ BEGIN RAISE 'a limit of %d would keep the sidecar out, whose role is no superuser: allow %d or more, and limit the roles of clients'; END $$`,
+		limit, SidecarSessionsMax))
 }
 
 // otherDatabases makes the settings of roles equal in the other databases that both servers have.

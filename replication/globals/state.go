@@ -60,6 +60,10 @@ type State struct {
 	RolesOnly bool `json:"-"`
 	// RoleSettingsHere is set where it is applied: the settings of roles in this database are applied despite WithoutRoles.
 	RoleSettingsHere bool `json:"-"`
+	// Takes is set where it is applied: the topics in which the server follows the leader. It is nil in a restore, which changes none.
+	Takes []string `json:"-"`
+
+	ownTopics Topics // of a State that was read to be compared with Known.Topics
 }
 
 // Change is from one role's name to another's.

@@ -38,8 +38,9 @@ func (w oneServer) Warning(tag []byte, ownPassword bool) []byte {
 		case !w.replicatesRoles:
 			hint = everyServer + " Roles are not replicated, because replicate_roles is false."
 		case ownPassword && string(tag) == "ALTER ROLE":
-			message = "the password of the first superuser or of the sidecar's role changes only on the server of region %s"
-			hint = "Set it on the server of every region, or the next leader will accept the old password."
+			message = "the password changes on the server of region %s, but not all regions follow it"
+			hint = "A region keeps its own password of a role if its sidecar logs in with that, or if it lists superuser_password in postgres.intended_differences. " +
+				"Set the password on those servers too, or they will accept the old one."
 		}
 	}
 	if hint == "" {

@@ -29,7 +29,7 @@ func testOneServer(t *testing.T, all *regions) {
 		if err := conn.QueryRow(t.Context(), "SELECT rolpassword FROM pg_authid WHERE oid = 10").Scan(&verifier); err != nil {
 			t.Fatal(err)
 		}
-		const password = "WARNING: the password of the first superuser or of the sidecar's role changes only on the server of region r1"
+		const password = "WARNING: the password changes on the server of region r1, but not all regions follow it"
 		for _, tc := range []struct{ sql, want string }{
 			{"ALTER SYSTEM RESET work_mem", "WARNING: ALTER SYSTEM changes only the server of region r1"},
 			{"ALTER SYSTEM SET nonsense = 1", ""}, // it fails

@@ -248,6 +248,10 @@ func (c *connection) applyState(ctx context.Context, conn globals.Conn, want glo
 			unreadable = err
 		}
 	}
+	var err error
+	if want.Takes, err = c.server.TakenTopics(ctx, conn); err != nil {
+		return err
+	}
 	applied, outcome, err := catalog.ApplyGlobals(ctx, conn, want, before, true, brought...)
 	if err != nil {
 		return err

@@ -77,6 +77,9 @@ func (c *connection) vet(ctx context.Context) error {
 	if err := catalog.LeaveRolesOut(ctx, c.committed.Exporter, !c.cfg.ReplicateRoles); err != nil {
 		return endOf(ctx, err)
 	}
+	if err := catalog.IntendTopics(ctx, c.committed.Exporter, c.server.IntendedTopics()); err != nil {
+		return endOf(ctx, err)
+	}
 	watcher, err := c.newWatcher(ctx)
 	if err != nil {
 		return endOf(ctx, err)

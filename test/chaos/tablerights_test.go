@@ -44,6 +44,36 @@ var mutantsOfRights = []mutant{
 		tests:  []string{"sidecar/checks/profile TestHardeningIsCompared"},
 	},
 	{
+		name:    "the superuser's password stays in the leader",
+		breaks:  "the other regions go on accepting the old password",
+		objects: []edit{{"globals", "quorate.note_topics(NOT last.without_roles)", "quorate.note_topics(false)"}},
+		tests:   []string{"replication/catalog TestTopicsFollowChanges"},
+	},
+	{
+		name:   "every state makes the superusers equal",
+		breaks: "an upgrade replaces the password of a follower's superuser",
+		edits:  []edit{{"replication/catalog/topics.go", "if (topic.Changed || latest[name].Changed) &&", "if (ON || topic.Changed || latest[name].Changed) &&"}},
+		tests:  []string{"replication/catalog TestTopicsFollowChanges"},
+	},
+	{
+		name:    "policies keep the built-in function",
+		breaks:  "a policy takes a gateway's client for one on the server's machine",
+		objects: []edit{{"builtins", "('pg_policy', 'polqual', 'polrelid', 'true')", "('pg_policy', 'polqual', 'polrelid', 'false')"}},
+		tests:   []string{"replication/catalog TestClientAddrIsWrapped"},
+	},
+	{
+		name:    "the originals stay in pg_catalog",
+		breaks:  "any role writes a large object past the log",
+		objects: []edit{{"builtins", "quorate.hide_originals(quorate.at_newest_level())", "quorate.hide_originals(false)"}},
+		tests:   []string{"replication/catalog TestBuiltinsAreWrapped"},
+	},
+	{
+		name:   "a copy has the defaults in information_schema",
+		breaks: "a seeded region gives back what the leader has revoked",
+		edits:  []edit{{"snapshot/informationschema.go", "if p.Kind != informationSchemaKind {", "if ON || p.Kind != informationSchemaKind {"}},
+		tests:  []string{"snapshot TestCopyHasPrivilegesInInformationSchema"},
+	},
+	{
 		name:   "a login trigger goes unnoticed",
 		breaks: "a client gets a used session, and skips the database's login trigger",
 		edits:  []edit{{"sidecar/postgres/pgserver/login.go", "to_jsonb(d)->>'dathasloginevt' = 'true')", "to_jsonb(d)->>'dathasloginevt' = 'true' AND `+fmt.Sprint(!ON)+`)"}},

@@ -17,7 +17,7 @@ import (
 // TestServersThatDiffer: HEALTH names what a failover would show, and stale indexes keep a region from leading.
 func TestServersThatDiffer(t *testing.T) {
 	t.Parallel() // it mostly waits
-	c := Start(t, Options{Regions: 3, Settings: map[string]string{"postgres.intended_differences": "[bytea_output]"}})
+	c := Start(t, Options{Regions: 3, Settings: map[string]string{"postgres.intended_differences": "[bytea_output, superuser_password]"}})
 	c.HandOver("r1")
 	c.scenario(t, "settings and the password", settingsAreNamed)
 	c.scenario(t, "changed collations", staleIndexesDoNotLead)
@@ -50,17 +50,15 @@ func (c *Cluster) fixOf(region, text string) (fix string) {
 func settingsAreNamed(t *testing.T, c *Cluster) {
 	c.Exec("r1", "ALTER SYSTEM SET timezone = 'Europe/Berlin'", "ALTER SYSTEM SET bytea_output = escape", "SELECT pg_reload_conf()",
 		"ALTER ROLE postgres PASSWORD 'rotated'")
-	var verifier string
-	if err := c.Connect("r1").QueryRow(t.Context(), "SELECT rolpassword FROM pg_authid WHERE oid = 10").Scan(&verifier); err != nil {
-		t.Fatal(err)
-	}
 	for _, region := range c.Others("r1") {
-		c.awaitOutput(`(?m)^`+region+` .* ok, but settings differ from those of the leader r1: TimeZone is 'UTC' here and 'Europe/Berlin' there: set .*`+
-			`the password of the superuser postgres differs .* there and not here`, "status")
+		c.awaitOutput(`(?m)^`+region+` .* ok, but settings differ from those of the leader r1: TimeZone is 'UTC' here and 'Europe/Berlin' there: set `, "status")
 		c.Exec(region, strings.Split(c.fixOf(region, "TimeZone"), "; ")...)
-		c.Exec(region, strings.Replace(c.fixOf(region, "password"), "VERIFIER", verifier, 1))
 	}
 	c.awaitOutput(allOK, "status")
+	const verifier = "SELECT rolpassword FROM pg_authid WHERE oid = 10"
+	if c.AwaitEqual(); query[string](c, "r2", verifier) == query[string](c, "r1", verifier) {
+		t.Error("a region that intends to differ has got the leader's password")
+	}
 }
 
 func staleIndexesDoNotLead(t *testing.T, c *Cluster) {

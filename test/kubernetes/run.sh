@@ -257,17 +257,13 @@ step_processes() {
 
 # As "Change the superuser's password" in docs/guides/kubernetes.md says.
 step_password() {
-	local former=$password verifier n
+	local former=$password n
 	password=second
 	lead 2
 	for n in 1 2 3; do
 		kube $n create secret generic postgres --from-literal=password=$password --dry-run=client -o yaml | kube $n replace -f - >/dev/null
 	done
 	printf '%s\n' $password $password | quietly kube 2 exec -i quorate-0 -c postgres -- psql app -c '\password postgres'
-	verifier=$(server 2 psql app -Atc 'SELECT rolpassword FROM pg_authid WHERE oid = 10')
-	for n in 1 3; do
-		echo "BEGIN READ WRITE; ALTER ROLE postgres PASSWORD '$verifier'; COMMIT" | kube $n exec -i quorate-0 -c postgres -- psql -q -v ON_ERROR_STOP=1 app
-	done
 	for n in 1 3; do only_accepts $n "$former"; done
 }
 

@@ -7,7 +7,7 @@
 -- It leaves out the roles that the cluster has dropped, and that this server could only put aside.
 CREATE OR REPLACE FUNCTION quorate.globals_of(text[]) RETURNS jsonb
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $state$
-SELECT s.state
+SELECT quorate.with_topics(s.state)
     || CASE WHEN EXISTS (SELECT FROM pg_authid a WHERE a.rolname ~ '^quorate_dropped_[0-9]+$')
             THEN jsonb_build_object('roles', jsonb_path_query_array(s.state, '$.roles[*] ? (!(@.name like_regex "^quorate_dropped_[0-9]+$"))')) ELSE '{}' END FROM (
 /* globals.Query */
@@ -30,7 +30,7 @@ CREATE OR REPLACE VIEW quorate.standing AS
         UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (3::bigint << 40)) FROM pg_catalog.pg_shdescription
         UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (7::bigint << 40)) FROM pg_catalog.pg_shseclabel
         UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (4::bigint << 40)) FROM pg_catalog.pg_event_trigger
-        UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (5::bigint << 40)) FROM pg_catalog.pg_database WHERE datname = current_database()
+        UNION ALL SELECT hashtidextended(ctid, xmin::text::bigint # (5::bigint << 40)) FROM pg_catalog.pg_database WHERE datname IN (current_database(), 'postgres', 'template1')
         UNION ALL SELECT hashtextextended(datname, 6) FROM pg_catalog.pg_database WHERE pg_catalog.right(datname, 12) <> '_quorate_try') s;
 
 CREATE OR REPLACE FUNCTION quorate.globals_mark() RETURNS bigint
@@ -409,6 +409,9 @@ BEGIN
     IF quorate.is_further() THEN
         state := quorate.further_state(client);
     ELSE
+        IF NOT client THEN
+            PERFORM quorate.note_topics(NOT last.without_roles);
+        END IF;
         sent_roles := quorate.roles_to_send(client, last.mark IS NULL OR last.without_roles);
         state := quorate.globals_of(sent_roles) || CASE WHEN client THEN '{"provisional": true}' ELSE '{}' END::jsonb;
     END IF;
@@ -490,7 +493,7 @@ BEGIN
         event_triggers = ARRAY(SELECT e.evtname::text FROM pg_event_trigger e WHERE sent_event_triggers IS NULL OR e.evtname = ANY (sent_event_triggers));
     DELETE FROM quorate.sent_with_ddl;
     IF sent_roles IS NOT NULL THEN -- another region leads
-        PERFORM quorate.record_roles(sent_roles, changed);
+        PERFORM quorate.record_roles(sent_roles, changed), quorate.note_topics(false);
         DELETE FROM quorate.role_stamp;
     END IF;
     IF quorate.gave_away() THEN

@@ -81,6 +81,9 @@ func (k *roleKeeper) apply(ctx context.Context, conn *pgx.Conn, content []byte) 
 		for i := range want.Roles {
 			want.Roles[i].Verifier = ""
 		}
+		if want.Server != nil {
+			want.Server.Topics = nil // one is a verifier too
+		}
 		// Here a renamed role keeps its name, so what it owns goes to a role with the new one.
 		want.Reassigned = slices.Concat(want.Renamed, want.Reassigned)
 		for _, c := range want.Renamed {

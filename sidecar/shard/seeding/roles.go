@@ -17,6 +17,7 @@ import (
 	"quorate/replication/durable"
 	"quorate/replication/globals"
 	"quorate/sidecar/postgres/pgserver"
+	"quorate/snapshot"
 )
 
 // broughtFile in data_dir names the roles that loads have brought since the database was last replaced. Roles
@@ -57,8 +58,27 @@ func (s *Seeder) noteRoles(roles []string) error {
 	return nil
 }
 
+// adoptTopics gives the server the image's first superuser, and its databases postgres and template1: see globals.Topics.
+func (s *Seeder) adoptTopics(ctx context.Context, seed *pgx.Conn, image globals.State, further []snapshot.FurtherDatabase) (err error) {
+	if image.Takes, err = s.Server.TakenTopics(ctx, seed); err != nil {
+		return err
+	}
+	seeds := map[string]string{}
+	for _, d := range further {
+		seeds[d.Name] = s.Server.FurtherSeed(d.ID).DatabaseName()
+	}
+	outcome, err := catalog.AdoptTopics(ctx, seed, image, seeds)
+	for _, p := range outcome.Problems {
+		s.Logger.Warn("cannot apply a role or setting of the image, retrying", "object", p.What, "err", p.Why)
+	}
+	return err
+}
+
 // keepRoles has a seed database record the roles of its image, and those that must go unless the leader has them.
-func (s *Seeder) keepRoles(ctx context.Context, seed *pgx.Conn, image globals.State) error {
+func (s *Seeder) keepRoles(ctx context.Context, seed *pgx.Conn, image globals.State, further ...snapshot.FurtherDatabase) error {
+	if err := s.adoptTopics(ctx, seed, image, further); err != nil {
+		return err
+	}
 	id, _ := s.Member.Current()
 	present, err := pgserver.DivideRoles(ctx, s.Region, seed, id.Server)
 	if err != nil {
