@@ -61,6 +61,19 @@ done
 grep -q '^ExecStart=/usr/bin/quorate ' /usr/lib/systemd/system/quorate.service
 grep -q '^ExecStart=/usr/bin/quorate ' /usr/lib/systemd/system/quorate@.service
 
+say "an upgrade beside a file that states neither enforce_pg_hba nor TLS"
+mkdir /etc/quorate
+echo 'cluster: main' >/etc/quorate/region.yaml
+program=$(ls -i /usr/bin/quorate)
+if dpkg --install /var/tmp/quorate.deb >/var/tmp/apt.log 2>&1; then
+	echo "the upgrade was not refused"
+	exit 1
+fi
+grep -q 'does not state enforce_pg_hba' /var/tmp/apt.log && [ "$(ls -i /usr/bin/quorate)" = "$program" ] || { cat /var/tmp/apt.log; exit 1; }
+printf 'enforce_pg_hba: false\ntls: {insecure: true}\n' >>/etc/quorate/region.yaml
+dpkg --install /var/tmp/quorate.deb >/var/tmp/apt.log 2>&1 || { cat /var/tmp/apt.log; exit 1; }
+rm -r /etc/quorate
+
 say "a cluster"
 paxosctl dev up --regions 3 --detach
 leader=$(paxosctl leader)
