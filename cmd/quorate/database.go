@@ -250,9 +250,6 @@ may be an empty one that was started for this check. The Helm chart tries new va
 				if err := checkPrograms(cmd.Context(), cfg, out); err != nil {
 					return err
 				}
-				if err := adviseHardening(cmd.Context(), conn, out); err != nil {
-					return err
-				}
 				id, err := catalog.ReadIdentity(cmd.Context(), conn)
 				if errors.Is(err, catalog.ErrNotInstalled) {
 					fmt.Fprintln(out, "schema quorate: not installed yet; the sidecar installs it when it creates or joins the cluster")

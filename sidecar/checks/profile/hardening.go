@@ -9,18 +9,19 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"google.golang.org/protobuf/proto"
 
 	"quorate/replication/globals"
 	"quorate/sidecar/checks/profile/profilepb"
 	"quorate/sidecar/status/health"
 )
 
-// Some steps of hardening reach only the server on which they are run. They are compared and not replicated, because a
-// revocation or a setting could lock another region's sidecar out. Each topic is also a name for postgres.intended_differences.
+// Servers can differ in their hardening: the objects of database postgres are not replicated, and of the rest only the changes
+// on a leader are. Each topic is also a name for postgres.intended_differences.
 const (
-	topicPrivileges        = "postgres_privileges"
+	topicPrivileges        = globals.SystemDatabases
 	topicObjects           = "postgres_objects"
-	topicSuperuser         = "superuser_settings"
+	topicSuperuser         = globals.SuperuserSettings
 	topicInformationSchema = "information_schema"
 )
 
@@ -80,7 +81,7 @@ func factsByTopic(facts [][]byte) map[string]*profilepb.Facts {
 }
 
 // readInformationSchema returns a digest of the privileges on that schema and its views, in the database of conn. A copy
-// of a database has PostgreSQL's defaults there, because no dump contains that schema.
+// from an image of release 0.9 or older has PostgreSQL's defaults there.
 func readInformationSchema(ctx context.Context, conn *pgx.Conn) (digest string, err error) {
 	err = conn.QueryRow(ctx, `SELECT encode(sha256(convert_to(coalesce(string_agg(DISTINCT concat_ws(' ', o.name, x.privilege_type, r.rolname) COLLATE "C", ','), ''), 'UTF8')), 'hex')
 		FROM pg_namespace n, LATERAL (SELECT '', n.nspacl UNION ALL SELECT c.relname::text, c.relacl FROM pg_class c WHERE c.relnamespace = n.oid AND c.oid < 16384) o (name, acl),
@@ -131,4 +132,11 @@ func (c comparison) compareHardening() (problems []health.Problem) {
 // schemaDiffers reports whether another region's privileges in information_schema seem to differ from this one's. The caller holds mu.
 func (k *Keeper) schemaDiffers(other *profilepb.Profile) bool {
 	return len(comparison{here: k.profiles[k.cfg.Region], there: other}.differences(topicInformationSchema)) > 0
+}
+
+// topicsChanged reports whether a region's profile shows a change that the log may have brought to this server too. The
+// server is then read again at once, so that the older reading does not pass for a difference.
+func topicsChanged(before, now *profilepb.Profile) bool {
+	differs := func(topic string) bool { return !proto.Equal(before.GetHardening()[topic], now.GetHardening()[topic]) }
+	return before != nil && now != nil && (!proto.Equal(before.GetPassword(), now.GetPassword()) || differs(topicPrivileges) || differs(topicSuperuser))
 }

@@ -136,7 +136,7 @@ func (k *Keeper) look(ctx context.Context) error {
 		return err
 	}
 	p := proto.CloneOf(k.configuration)
-	p.Major, p.Superuser, p.SidecarRole, p.Intended = m.major, m.superuser, m.sidecarRole, k.cfg.Intended
+	p.Major, p.Superuser, p.SidecarRole, p.Intended = m.major, m.superuser, k.ownRole(m), k.cfg.Intended
 	if len(m.digest) > 0 {
 		err = k.sight(m)
 		p.Password = k.seen.password()
@@ -237,6 +237,9 @@ func (k *Keeper) set(region string, p *profilepb.Profile) {
 		k.doubted = time.Now()
 		leaveToken(k.reread)
 	}
+	if region != k.cfg.Region && topicsChanged(k.profiles[region], p) {
+		leaveToken(k.reread)
+	}
 	if k.profiles[region] = p; p == nil {
 		delete(k.profiles, region)
 	}
@@ -278,12 +281,12 @@ func (k *Keeper) Newer(region string) bool {
 	})
 }
 
-// OwnRole reports whether a role keeps its own password on each server: the bootstrap superuser, or a sidecar's.
+// OwnRole reports whether some region keeps its own password of a role.
 func (k *Keeper) OwnRole(name string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, p := range k.profiles {
-		if name == p.GetSuperuser() || name == p.GetSidecarRole() {
+		if keepsPassword(p, name) {
 			return true
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/durable"
+	"quorate/replication/globals"
 	"quorate/sidecar/checks/profile/profilepb"
 	"quorate/sidecar/status/health"
 )
@@ -21,7 +22,7 @@ import (
 // password joins the newest round if it has missed that, and otherwise begins the next one.
 
 // passwordName stands for the password in postgres.intended_differences.
-const passwordName = "superuser_password"
+const passwordName = globals.SuperuserPassword
 
 // passwordFile is in data_dir.
 const passwordFile = "superuser.json"
@@ -91,6 +92,20 @@ func (s sighting) save(path string) error {
 	return durable.WriteBytes(path, text)
 }
 
+// ownRole returns the role whose password the server keeps for the sidecar's sake. There is none if that logs in as the
+// superuser, and needs no password.
+func (k *Keeper) ownRole(m mark) string {
+	if m.sidecarRole == m.superuser && !k.cfg.Server.NeedsPasswordOf(m.superuser) {
+		return ""
+	}
+	return m.sidecarRole
+}
+
+// keepsPassword reports whether a region would not take the leader's new password of a role.
+func keepsPassword(p *profilepb.Profile, role string) bool {
+	return role == p.GetSidecarRole() || role == p.GetSuperuser() && comparison{here: p}.intended(passwordName)
+}
+
 // comparePasswords reports a password that only one of the two servers has, or has changed.
 func (c comparison) comparePasswords() health.Problem {
 	here, there := c.here.GetPassword(), c.there.GetPassword()
@@ -108,6 +123,9 @@ func (c comparison) comparePasswords() health.Problem {
 		how, from, to = "is set here and is not set there", to, from
 	case missed(here, there):
 		how = changed(there) + " there and not here"
+		if c.here.GetSidecarRole() == c.here.GetSuperuser() {
+			how += ", because this region's sidecar logs in with it"
+		}
 	case missed(there, here):
 		how, from, to = changed(here)+" here and not there", to, from
 	default:

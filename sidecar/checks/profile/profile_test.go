@@ -2,6 +2,7 @@ package profile
 
 import (
 	"bytes"
+	"fmt"
 	"log/slog"
 	"net"
 	"os"
@@ -189,7 +190,23 @@ func TestTwoServers(t *testing.T) {
 		postgrestest.Exec(t, follower.admin, "ALTER ROLE postgres PASSWORD 'first'")
 		expect(t) // although the salts differ
 		postgrestest.Exec(t, leader.admin, "ALTER ROLE postgres PASSWORD 'second'")
-		p := expect(t, "UTC there and not here")
+		p := expect(t, "UTC there and not here: ")
+		if leader.OwnRole("postgres") {
+			t.Error("a region is said to keep its password")
+		}
+		usual := follower.cfg.Server
+		var err error
+		dsn := follower.server.DSN("postgres") + "?password=first"
+		if follower.cfg.Server, err = pgserver.New(pgserver.Config{Postgres: config.Postgres{DSN: dsn, ApplicationName: "quorate"}, Logger: follower.cfg.Logger}); err != nil {
+			t.Fatal(err)
+		}
+		expect(t, "there and not here, because this region's sidecar logs in with it")
+		takes, err := follower.cfg.Server.TakenTopics(t.Context(), follower.admin)
+		if fmt.Sprint(takes) != "[superuser_settings postgres_privileges]" || !leader.OwnRole("postgres") {
+			t.Errorf("a region whose sidecar needs the password takes %v, %v; the gateway warns: %t", takes, err, leader.OwnRole("postgres"))
+		}
+		follower.cfg.Server.Close()
+		follower.cfg.Server = usual
 		if saved, err := loadSighting(filepath.Join(leader.cfg.DataDir, passwordFile)); err != nil || saved.Round != 1 || !bytes.Equal(saved.Digest, leader.seen.Digest) {
 			t.Errorf("a restart would find %+v: %v", saved, err)
 		}

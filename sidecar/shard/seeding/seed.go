@@ -212,7 +212,7 @@ func (s *Seeder) found(ctx context.Context, image *Image, m snapshot.Manifest) e
 	if err := s.placeShards(ctx, to, image); err != nil {
 		return err
 	}
-	return s.keepRoles(ctx, to, m.Globals)
+	return s.keepRoles(ctx, to, m.Globals, m.Further...)
 }
 
 // placeShards records the shards of an image, and where it is in their logs.
