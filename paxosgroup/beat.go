@@ -64,7 +64,7 @@ type Beats struct {
 	changes  uint64 // whenever a replica could have something to absorb
 	wake     bool
 
-	lease, leaseAtStart time.Duration // as in the replicas
+	lease time.Duration // as in the replicas
 }
 
 // beatLink is the shared state of two processes.
@@ -212,7 +212,7 @@ func (b *Beats) Step(now Instant, m Message) (out []Message) {
 	k := b.link(m.From)
 	switch m.Kind {
 	case MsgBeat:
-		if !mayGrant(m, b.lease, b.leaseAtStart) || !k.lead(m.Life, m.Generation) {
+		if !k.lead(m.Life, m.Generation) {
 			return nil
 		}
 		b.changes++
@@ -234,7 +234,7 @@ func (b *Beats) Step(now Instant, m Message) (out []Message) {
 		if b.learn(k, m) {
 			k.ackedAt = max(k.ackedAt, m.SentAt)
 			if k.ackedAt == m.SentAt {
-				k.ackedLease = statedOr(m.Lease, b.leaseAtStart)
+				k.ackedLease = m.Lease
 			}
 		}
 	}
@@ -324,7 +324,7 @@ func (r *Replica) Share(b *Beats) {
 	invariant(r.beats == nil && r.stage == idle && b.id == r.cfg.ID, "replica %d shares beats of process %d", r.cfg.ID, b.id)
 	r.beats = b
 	if b.lease == 0 {
-		b.lease, b.leaseAtStart = r.cfg.LeaseDuration, r.leaseAtStart
+		b.lease = r.cfg.LeaseDuration
 	}
 	for _, p := range r.peers {
 		b.link(p.id)

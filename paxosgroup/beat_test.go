@@ -74,7 +74,7 @@ func acked(l *lab, alter func(*Message)) time.Duration {
 	l.r.Tick(l.now)
 	before := l.r.LeaseUntil()
 	for id := ReplicaID(2); id <= 3; id++ {
-		m := Message{Kind: MsgBeatAck, From: id, To: 1, SentAt: l.now, Life: uint64(id)*1000 + 1, Generation: 1, ID: life1}
+		m := Message{Kind: MsgBeatAck, From: id, To: 1, SentAt: l.now, Life: uint64(id)*1000 + 1, Generation: 1, ID: life1, Lease: l.r.cfg.LeaseDuration}
 		alter(&m)
 		l.r.beats.Step(l.now, m)
 	}
@@ -108,8 +108,8 @@ func TestWhichAcksOfBeatsRenewALease(t *testing.T) {
 func TestAnAckOfThePastIsNotTakenForTheNewest(t *testing.T) {
 	l, b := covered(t)
 	l.now = l.now.Add(50 * time.Millisecond)
-	b.Step(l.now, Message{Kind: MsgBeatAck, From: 2, To: 1, SentAt: l.now, Life: life2, Generation: 2, ID: life1})
-	b.Step(l.now, Message{Kind: MsgBeatAck, From: 2, To: 1, SentAt: l.now - 1, Life: life2, Generation: 1, ID: life1})
+	b.Step(l.now, Message{Kind: MsgBeatAck, From: 2, To: 1, SentAt: l.now, Life: life2, Generation: 2, ID: life1, Lease: l.r.cfg.LeaseDuration})
+	b.Step(l.now, Message{Kind: MsgBeatAck, From: 2, To: 1, SentAt: l.now - 1, Life: life2, Generation: 1, ID: life1, Lease: l.r.cfg.LeaseDuration})
 	if k := b.link(2); k.generation != 2 || k.ackedAt != l.now {
 		t.Errorf("registers under generation %d, acked at %d; want 2, %d", k.generation, k.ackedAt, l.now)
 	}

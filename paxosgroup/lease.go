@@ -63,9 +63,9 @@ func (r *Replica) onHeartbeat(m Message) {
 	r.noteArrears(m)
 	out := Message{
 		Kind: MsgHeartbeatAck, To: m.From, Ballot: m.Ballot, Chosen: r.chosen, Applied: r.applied,
-		SentAt: m.SentAt, Granted: mayGrant(m, r.cfg.LeaseDuration, r.leaseAtStart), Lease: r.cfg.LeaseDuration,
+		SentAt: m.SentAt, Granted: true, Lease: r.cfg.LeaseDuration,
 	}
-	if b := r.beats; b != nil && out.Granted && m.Shared && m.Life != 0 {
+	if b := r.beats; b != nil && m.Shared && m.Life != 0 {
 		if generation, ok := b.register(m.From, m.Life, m.Generation); ok {
 			r.registered = registration{with: m.From, generation: generation, seen: r.now}
 			// The leader may count earlier beats of this generation, which may have granted more.
@@ -112,7 +112,7 @@ func (r *Replica) onHeartbeatAck(m Message) {
 	}
 	p.leaseSentAt = max(p.leaseSentAt, m.SentAt)
 	r.cover(p, m)
-	r.countGrant(p, m.SentAt, statedOr(m.Lease, r.leaseAtStart))
+	r.countGrant(p, m.SentAt, m.Lease)
 	r.noteAcked(p, min(m.Chosen, r.lead.next-1))
 	r.noteCaughtUp(p)
 	r.tryChange()

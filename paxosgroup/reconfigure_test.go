@@ -476,7 +476,7 @@ func TestTheLeaderKnowsAConfigurationOnlyWhenItIsFlushed(t *testing.T) {
 		t.Fatalf("persists %+v, want the chosen slot, flushed", rd.Persist)
 	}
 	for _, id := range []ReplicaID{2, 3} {
-		l.r.Step(l.now, Message{Kind: MsgHeartbeatAck, From: id, To: 1, Ballot: l.r.ballot, SentAt: l.r.lead.heartbeatAt, Granted: true, Chosen: 2})
+		l.r.Step(l.now, Message{Kind: MsgHeartbeatAck, From: id, To: 1, Ballot: l.r.ballot, SentAt: l.r.lead.heartbeatAt, Granted: true, Chosen: 2, Lease: l.r.cfg.LeaseDuration})
 	}
 	l.wantChange(ChangeSpreading, 1)
 	l.r.Persisted(l.now, rd.Seq)

@@ -74,6 +74,9 @@ func (l *lab) settle() (out []Message) {
 
 func (l *lab) step(m Message) []Message {
 	l.t.Helper()
+	if m.Kind == MsgHeartbeatAck && m.Lease == 0 { // A follower states how long it grants.
+		m.Lease = l.r.cfg.LeaseDuration
+	}
 	m.To = l.r.cfg.ID
 	if err := l.r.Step(l.now, m); err != nil {
 		l.t.Fatal(err)

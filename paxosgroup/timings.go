@@ -93,23 +93,6 @@ func (k *Timekeeper) Applied(now Instant, t Timings) {
 	k.inForce = t
 }
 
-// Earlier versions state no duration: they grant their own lease, and count on the same from
-// others. The transport connects them only to processes that started with that lease. So a
-// message without a duration stands for the lease with which its receiver started.
-
-// statedOr returns the duration that a message states, or else that one.
-func statedOr(stated, atStart time.Duration) time.Duration {
-	if stated == 0 {
-		return atStart
-	}
-	return stated
-}
-
-// mayGrant reports whether a leader would count a grant of this lease correctly.
-func mayGrant(request Message, lease, atStart time.Duration) bool {
-	return request.Lease != 0 || lease >= atStart
-}
-
 // leaseMax bounds the durations that messages state.
 const leaseMax = 24 * time.Hour
 

@@ -275,7 +275,7 @@ type Message struct {
 	Reason     Reason // with a leadership that has ended: why its leader gave it up
 
 	// Lease is the sender's lease duration, in a heartbeat, a beat and their acks: an ack grants
-	// that much. Earlier versions leave it 0.
+	// that much.
 	Lease time.Duration
 
 	// A heartbeat to a follower that is behind names a slot that it should have by now, and the age of

@@ -11,8 +11,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"quorate/backup"
 	"quorate/sidecar/consumers/archiver/archiverpb"
@@ -39,11 +37,7 @@ func (a *addressing) backups(cmd *cobra.Command) (admin.BackupView, endpoint, er
 		return admin.BackupView{}, endpoint{}, err
 	}
 	answers := askOver(cmd.Context(), endpoints, first, func(ctx context.Context, conn *grpc.ClientConn) (*archiverpb.StatusReply, error) {
-		reply, err := archiverpb.NewBackupsClient(conn).Status(ctx, &archiverpb.StatusRequest{})
-		if status.Code(err) == codes.Unimplemented { // a release without backups
-			return nil, nil
-		}
-		return reply, err
+		return archiverpb.NewBackupsClient(conn).Status(ctx, &archiverpb.StatusRequest{})
 	})
 	for _, answer := range answers {
 		if answer.err == nil {

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"quorate/sidecar/status/admin"
@@ -141,14 +140,10 @@ func trySchema(ctx context.Context, endpoints []endpoint) ([]*diagnosispb.Findin
 		}
 		reply, err := diagnosispb.NewDiagnosisClient(conn).TrySchema(ctx, &diagnosispb.TrySchemaRequest{})
 		conn.Close()
-		switch status.Code(err) {
-		case codes.OK:
+		if err == nil {
 			return reply.GetFindings(), nil
-		case codes.Unimplemented:
-			failed = cmp.Or(failed, fmt.Errorf("the sidecar at %s runs a version that cannot do that: upgrade it, or ask another one with --addr", e.Admin))
-		default:
-			failed = cmp.Or(failed, errors.New(status.Convert(err).Message()))
 		}
+		failed = cmp.Or(failed, errors.New(status.Convert(err).Message()))
 	}
 	return nil, failed
 }
@@ -189,9 +184,6 @@ func reportsOf(ctx context.Context, endpoints []endpoint, within time.Duration) 
 		ctx, cancel := context.WithTimeout(ctx, diagnosis.AllReportsWithin(within))
 		defer cancel()
 		reply, err := diagnosispb.NewDiagnosisClient(conn).Examine(ctx, &diagnosispb.ExamineRequest{All: true, WithinNs: int64(within)})
-		if status.Code(err) == codes.Unimplemented {
-			return nil, fmt.Errorf("the sidecar at %s runs a version that cannot examine regions: upgrade it, or ask another one with --addr", endpoints[0].Admin)
-		}
 		if err != nil {
 			return nil, fromRPC("examine the regions", err)
 		}

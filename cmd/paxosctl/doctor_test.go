@@ -29,7 +29,7 @@ func (p patient) Examine(context.Context, *diagnosispb.ExamineRequest) (*diagnos
 }
 
 // hospital serves three regions with these findings by region. Those that are not in the
-// map run an older version.
+// map do not examine themselves.
 func hospital(t *testing.T, findings map[string][]*diagnosispb.Finding) *admintest.Cluster {
 	return admintest.StartWith(t, func(cfg *adminserver.Config) {
 		region := cfg.Backend.(*admintest.Region).Name

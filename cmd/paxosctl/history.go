@@ -14,8 +14,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"quorate/sidecar/status/history"
 	"quorate/sidecar/status/history/historypb"
@@ -82,11 +80,8 @@ func listHistory(cmd *cobra.Command, a *addressing, limit uint32) (best *history
 			best = answer.value
 		}
 	}
-	switch {
-	case best != nil:
+	if best != nil {
 		return best, nil
-	case status.Code(answers[0].err) == codes.Unimplemented:
-		return nil, fmt.Errorf("the sidecar at %s keeps no history: upgrade it, or ask another region", answers[0].endpoint.Admin)
 	}
 	return nil, unreachable(answers)
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"fmt"
 	"net"
 	"os"
 	"regexp"
@@ -31,9 +32,8 @@ type placements struct {
 	mu      sync.Mutex
 	apart   bool
 	steps   []string
-	refusal []string // of the next steps to unfold
+	refusal []error  // of the next steps to unfold
 	busy    []string // answers to the next claims
-	old     bool     // it knows no claims
 	claimed string   // the migration that has the shard
 }
 
@@ -47,8 +47,6 @@ func (p *placements) Place(_ context.Context, r *adminpb.ShardPlaceRequest) (*ad
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch step := r.GetStep(); {
-	case p.old && (step == "claim" || step == "release"):
-		return nil, status.Errorf(codes.InvalidArgument, "unknown step %q: use create, fold or unfold", step)
 	case step == "claim" && len(p.busy) > 0:
 		busy := p.busy[0]
 		p.busy = p.busy[1:]
@@ -66,7 +64,7 @@ func (p *placements) Place(_ context.Context, r *adminpb.ShardPlaceRequest) (*ad
 	if r.GetStep() == "unfold" && len(p.refusal) > 0 {
 		why := p.refusal[0]
 		p.refusal = p.refusal[1:]
-		return nil, status.Error(codes.FailedPrecondition, why)
+		return nil, admin.Refusal(why)
 	}
 	p.apart = r.GetStep() == "unfold"
 	return &adminpb.ShardPlaceResponse{PauseMs: 12}, nil
@@ -76,12 +74,12 @@ func (p *placements) Place(_ context.Context, r *adminpb.ShardPlaceRequest) (*ad
 var whereAsked = regexp.MustCompile(` --(addr|dir)=\S+`)
 
 func TestMigrate(t *testing.T) {
+	inseparable := fmt.Errorf("shard eu %w: foreign key", admin.ErrInseparable)
 	for _, tc := range []struct {
 		name    string
 		folded  bool     // before
-		refusal []string // of steps to unfold
+		refusal []error  // of steps to unfold
 		busy    []string // answers to claims
-		old     bool     // regions know no claims
 		stays   bool     // folded afterwards
 		args    []string
 		code    int
@@ -93,15 +91,14 @@ func TestMigrate(t *testing.T) {
 		{name: "the command fails", args: []string{"sh", "-c", "echo out; exit 42"}, code: 42, steps: "fold unfold", fails: "sh failed"},
 		{name: "the command is killed", args: []string{"sh", "-c", "echo out; kill -9 $$"}, code: 128 + 9, steps: "fold unfold", fails: "killed"},
 		{name: "folded before", folded: true, stays: true, args: []string{"echo", "out"}, says: "shard eu was folded already, and stays so\n"},
-		{name: "unfolded at the second try", refusal: []string{"not the leader"}, args: []string{"echo", "out"}, steps: "fold unfold unfold"},
+		{name: "unfolded at the second try", refusal: []error{&admin.NotLeaderError{}}, args: []string{"echo", "out"}, steps: "fold unfold unfold"},
 		{name: "another one is running", busy: []string{"bob has been migrating it for 3s", "bob has been migrating it for 4s"}, args: []string{"echo", "out"}, steps: "fold unfold", says: "waiting for shard eu: bob has been migrating it for 3s\nshard eu is folded; its writes paused for 12 ms\nshard eu is unfolded; its writes paused for 12 ms\n"},
-		{name: "regions of an earlier version", old: true, args: []string{"echo", "out"}, steps: "fold unfold"},
-		{name: "joined with another shard", stays: true, refusal: []string{"shard eu cannot have a log of its own: foreign key"}, args: []string{"echo", "out"}, code: exitError, steps: "fold unfold", fails: "paxosctl shard unfold eu"},
-		{name: "both fail", stays: true, refusal: []string{"shard eu cannot have a log of its own: foreign key"}, args: []string{"sh", "-c", "echo out; exit 42"}, code: 42, steps: "fold unfold", fails: "paxosctl shard unfold eu"},
+		{name: "joined with another shard", stays: true, refusal: []error{inseparable}, args: []string{"echo", "out"}, code: exitError, steps: "fold unfold", fails: "paxosctl shard unfold eu"},
+		{name: "both fail", stays: true, refusal: []error{inseparable}, args: []string{"sh", "-c", "echo out; exit 42"}, code: 42, steps: "fold unfold", fails: "paxosctl shard unfold eu"},
 		{name: "the command finds the leader", args: []string{"sh", "-c", `[ "$PGHOST:$PGPORT/$PGDATABASE $PGOPTIONS" = "127.0.0.1:7464/app -cwork_mem=1MB -cquorate.shard=main" ] && echo out`}, steps: "fold unfold"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			p := &placements{apart: !tc.folded, refusal: tc.refusal, busy: tc.busy, old: tc.old}
+			p := &placements{apart: !tc.folded, refusal: tc.refusal, busy: tc.busy}
 			out, said, err := migrate(t, p, nil, tc.args...)
 			if code := exitCode(err); code != tc.code || tc.fails != "" && !strings.Contains(whereAsked.ReplaceAllString(err.Error(), ""), tc.fails) {
 				t.Errorf("exit code %d, want %d: %v", code, tc.code, err)

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -52,8 +51,6 @@ func (c *recordClient) client() sidecarpb.RecordsClient {
 	return sidecarpb.NewRecordsClient(c.conns[c.at])
 }
 
-var errTooOld = errors.New("a sidecar is too old to have a cluster record: upgrade all regions first")
-
 // Read implements cluster.RecordSource. It prefers a sidecar that reaches the leader.
 func (c *recordClient) Read(ctx context.Context, req *sidecarpb.ReadRecordRequest) (best *sidecarpb.ReadRecordReply, err error) {
 	var silent []answered[struct{}]
@@ -68,8 +65,6 @@ func (c *recordClient) Read(ctx context.Context, req *sidecarpb.ReadRecordReques
 			}
 		case codes.Unavailable, codes.DeadlineExceeded:
 			silent = append(silent, answered[struct{}]{endpoint: c.endpoints[c.at], err: failed})
-		case codes.Unimplemented:
-			err = errTooOld
 		default:
 			err = failed
 		}
@@ -175,8 +170,6 @@ func recordError(err error) error {
 		return err
 	case s.Code() == codes.Aborted:
 		return coded(exitNoLeader, "nothing was changed: %s", s.Message())
-	case s.Code() == codes.Unimplemented:
-		return errTooOld
 	case s.Code() == codes.FailedPrecondition:
 		return fmt.Errorf("refused: %s", s.Message())
 	}

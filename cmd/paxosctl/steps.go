@@ -9,8 +9,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"quorate/sidecar/status/admin"
 )
@@ -56,8 +54,6 @@ func runSteps[Progress any, P interface {
 		}
 	}
 	switch {
-	case status.Code(err) == codes.Unimplemented:
-		return fmt.Errorf("%s: the sidecar runs a version without this command: upgrade all regions first", doing)
 	case !errors.Is(err, io.EOF):
 		return fromRPC(doing, err)
 	case *flags.output == formatJSON:

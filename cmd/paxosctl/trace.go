@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"strconv"
@@ -127,8 +126,6 @@ func askDiagnosis[T any](cmd *cobra.Command, a *addressing, what string, call di
 		switch status.Code(err) {
 		case codes.OK:
 			return reply, nil
-		case codes.Unimplemented:
-			err = errors.New("its sidecar runs a version that cannot " + what)
 		case codes.Unavailable, codes.DeadlineExceeded:
 		default:
 			return none, fromRPC(what, err)

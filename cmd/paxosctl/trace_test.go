@@ -63,9 +63,7 @@ func (witnessed) Slowest(context.Context, *diagnosispb.SlowestRequest) (*diagnos
 
 func TestTrace(t *testing.T) {
 	c := admintest.StartWith(t, func(cfg *adminserver.Config) {
-		if cfg.Backend.(*admintest.Region).Name == "r2" { // r1 runs an older version
-			cfg.Register = func(server *grpc.Server) { diagnosispb.RegisterDiagnosisServer(server, witnessed{}) }
-		}
+		cfg.Register = func(server *grpc.Server) { diagnosispb.RegisterDiagnosisServer(server, witnessed{}) }
 	}, "r1", "r2")
 	dir := sandboxOf(t, c, "r1", "r2")
 	for file, args := range map[string][]string{
@@ -105,8 +103,12 @@ func TestTrace(t *testing.T) {
 			t.Errorf("%q: exit code %d, %v", tc.args, exitCode(err), err)
 		}
 	}
+	c.Stop("r1")
+	if _, err := run(t, "trace", "--dir", dir, "7"); err != nil {
+		t.Errorf("without the first sidecar: %v", err)
+	}
 	c.Stop("r2")
-	if _, err := run(t, "trace", "--dir", dir, "7"); exitCode(err) != exitUnreachable || !strings.Contains(err.Error(), "cannot trace the commit") {
-		t.Errorf("without a sidecar that can: %v", err)
+	if _, err := run(t, "trace", "--dir", dir, "7"); exitCode(err) != exitUnreachable {
+		t.Errorf("without any sidecar: %v", err)
 	}
 }

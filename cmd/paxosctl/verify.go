@@ -54,9 +54,6 @@ With -o json every table is one line of JSON.`,
 		if v.Leader == "" {
 			return coded(exitNoLeader, "no region leads at the moment, so that there is nothing to compare with: see paxosctl status")
 		}
-		if *database != "" && len(v.Databases) == 0 { // it would ignore the name, and repair its first database
-			return coded(exitUsage, "the leader's sidecar is of an older version, which has one database: leave out --database")
-		}
 		conn, err := a.dialLeader(cmd, v.Leader)
 		if err != nil {
 			return err

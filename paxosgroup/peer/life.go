@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/paxospb"
@@ -178,7 +177,7 @@ func (t *Transport) hello(to paxosgroup.ReplicaID) *paxospb.Hello {
 	h := &paxospb.Hello{
 		ClusterId: t.cfg.ClusterID, Sender: uint32(t.cfg.Self), Receiver: uint32(to), Version: ProtocolVersion,
 		Start: t.cfg.Life.Start, Nonces: t.cfg.Life.Nonces, Began: t.cfg.Life.Began, LeaseDurationNs: int64(t.cfg.LeaseDuration), StatesLeases: true,
-		TakesBeats: true,
+		TakesBeats: true, LogLevelMax: t.cfg.LogLevelMax,
 	}
 	for _, disks := range t.cfg.Life.BeganOn {
 		h.BeganOn = append(h.BeganOn, &paxospb.Disks{Disks: encodeDisks(disks)})
@@ -220,12 +219,17 @@ func lacks(flushed uint64, disks []Disk, heard uint64, heardOn []Disk) bool {
 	})
 }
 
+// admit checks what a peer's hello says about its program.
+func (t *Transport) admit(h *paxospb.Hello) error {
+	if t.cfg.Admit == nil {
+		return nil
+	}
+	return t.cfg.Admit(paxosgroup.ReplicaID(h.GetSender()), Life{Nonces: h.GetNonces()}.Point().Nonce, h.GetLogLevelMax())
+}
+
 // meet checks what a peer's hello says about its state.
 func (t *Transport) meet(h *paxospb.Hello) error {
 	from := paxosgroup.ReplicaID(h.GetSender())
-	if theirs := time.Duration(h.GetLeaseDurationNs()); !h.GetStatesLeases() && theirs != 0 && t.cfg.LeaseDuration != 0 && theirs != t.cfg.LeaseDuration {
-		return fmt.Errorf("replica %d has a lease duration of %v and this replica %d one of %v: it must be the same in all regions until all are upgraded", from, theirs, t.cfg.Self, t.cfg.LeaseDuration)
-	}
 	heard, heardOn := h.GetHeard(), decodeDisks(h.GetHeardOn())
 	if flushed, disks := t.flushed(nil); t.cfg.Flushed != nil && lacks(flushed, disks, heard, heardOn) {
 		err := fmt.Errorf("%w (replica %d has %s in its log, and replica %d has heard of %s)", ErrSuperseded, t.cfg.Self, batches(flushed, disks), from, batches(heard, heardOn))

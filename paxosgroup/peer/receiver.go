@@ -96,6 +96,9 @@ func (t *Transport) receive(stream paxospb.Peer_MessagesServer, r *receiver, wel
 		return status.Error(codes.FailedPrecondition, err.Error())
 	}
 	is, err := t.vouch(stream.Context(), paxosgroup.ReplicaID(f.hello.GetSender()))
+	if err == nil {
+		err = t.admit(f.hello)
+	}
 	if err != nil {
 		t.cfg.Logger.Warn("refused a connection from another sidecar", "err", err)
 		return err

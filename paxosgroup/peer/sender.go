@@ -347,6 +347,9 @@ func (s *sender) stream(ctx context.Context, established func()) error {
 	if err != nil {
 		return because(err)
 	}
+	if err := s.transport.admit(theirs); err != nil {
+		return err
+	}
 	if err := s.transport.meet(theirs); err != nil {
 		return status.Error(codes.FailedPrecondition, err.Error())
 	}
@@ -370,7 +373,7 @@ func (s *sender) stream(ctx context.Context, established func()) error {
 		}
 	}()
 	defer func() { <-received }()
-	if !s.bulk && theirs.GetTakesBeats() {
+	if !s.bulk {
 		var passing sync.WaitGroup
 		passing.Go(func() { cancel(s.passBeats(ctx, conn, track)) })
 		if meter.conn.Load() != nil {

@@ -64,9 +64,13 @@ type Config struct {
 	// peer in each hello. A peer that has less now is superseded, even if its process
 	// has never ended: its machine may have been restored together with its memory.
 	HeardOf func(paxosgroup.ReplicaID) (flushed uint64, disks []Disk)
-	// LeaseDuration is the lease with which this process started. A peer that does not state the
-	// durations of its grants is refused if it has another; 0: not looked at.
+	// LeaseDuration is the lease with which this process started, and LogLevelMax the newest kind of entries that it
+	// can read. Each hello tells them.
 	LeaseDuration time.Duration
+	LogLevelMax   uint32
+	// Admit, if set, receives the LogLevelMax of each peer before Meet does its life, with the random number of its start.
+	// It refuses the peer by returning an error with a status of gRPC. It may block, and be called from several goroutines.
+	Admit func(from paxosgroup.ReplicaID, start uint64, logLevelMax uint32) error
 
 	// Dial opens the connections to a peer. It should have the kernel end one whose bytes are not acknowledged
 	// for DeadAfter, because missing replies do not reveal such a half-open link. Nil means plain TCP.

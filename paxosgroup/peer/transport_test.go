@@ -146,26 +146,6 @@ func TestMessageLargerThanAFramePasses(t *testing.T) {
 	})
 }
 
-// An earlier version counts on its own lease from others, so it is refused with another.
-func TestOtherLeasesAreRefusedInEarlierVersions(t *testing.T) {
-	lease := func(d time.Duration) func(*Config) {
-		return func(c *Config) { c.LeaseDuration = d }
-	}
-	a := startNode(t, "production", 1, "127.0.0.1:0", lease(1500*time.Millisecond))
-	b := startNode(t, "production", 2, "127.0.0.1:0", lease(time.Second))
-	a.SetPeers(map[paxosgroup.ReplicaID]string{2: b.address})
-	eventually.True(t, time.Minute, "a connection", a.connected)
-	earlier := b.hello(1)
-	earlier.StatesLeases = false
-	if err := a.meet(earlier); err == nil || !strings.Contains(err.Error(), "must be the same in all regions") {
-		t.Errorf("with another lease: %v", err)
-	}
-	earlier.LeaseDurationNs = int64(1500 * time.Millisecond)
-	if err := a.meet(earlier); err != nil {
-		t.Errorf("with the same lease: %v", err)
-	}
-}
-
 func TestHelloOfAnotherClusterIsRefused(t *testing.T) {
 	for _, tc := range []struct {
 		name    string

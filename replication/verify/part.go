@@ -28,7 +28,7 @@ type Part struct {
 	Number  int    `json:"number"` // 1, 2, 3, … within the run
 	Kind    Kind   `json:"kind"`
 	Server  int    `json:"server,omitempty"` // for Objects: the major version of the leader's PostgreSQL
-	// Names restricts Objects to those with these names. An older version compares all objects.
+	// Names restricts Objects to those with these names.
 	Names []string `json:"names,omitempty"`
 
 	// Database names a further database, for Objects. See In.
@@ -47,7 +47,7 @@ type Part struct {
 	// Unsettled are the keys of the objects that Each leaves out, because a command on them is unfinished.
 	Unsettled [][]string `json:"unsettled,omitempty"`
 	// Absent are keys that the leader has looked up and not found, for Repair. Vouched says that no other row may be
-	// deleted. It is false in the parts of an older version.
+	// deleted. It is false in the parts that release 0.4 or an earlier one has logged.
 	Absent  [][]string `json:"absent,omitempty"`
 	Vouched bool       `json:"vouched,omitempty"`
 }

@@ -77,7 +77,6 @@ func (l *Leader) readRepair(ctx context.Context, p *Part, end []string, extra []
 		if key == nil {
 			p.Absent = append(p.Absent, extra[i])
 		} else if _, listed := inRange[id(key)]; !listed {
-			// A region of an older version would delete that row, because it goes by the range.
 			return skipped("%v", errOtherOrder)
 		}
 	}
@@ -87,27 +86,16 @@ func (l *Leader) readRepair(ctx context.Context, p *Part, end []string, extra []
 var (
 	errOtherOrder = errors.New("the regions sort the primary key differently, so its rows cannot be repaired by range: " +
 		"give all servers the same collations, and seed the region again")
-	errRowsLeft = errors.New("some rows still differ after the repair: run the command again, or else seed the region again")
-	errRowsKept = errors.New("rows that only this region seems to have were kept, because the leader's version may overlook rows " +
-		"of such a table: upgrade the leader, and run the command again")
+	errRowsLeft   = errors.New("some rows still differ after the repair: run the command again, or else seed the region again")
+	errNotVouched = errors.New("the repair was begun before the upgrade, and was left out: run the command again")
 )
 
 // repair makes the rows of the range equal to the leader's. If it returns nil, what it has done stays, even with a Problem.
 func (p *Part) repair(ctx context.Context, conn *pgx.Conn, out *Outcome) error {
-	absent, limit := setOf(p.Absent), len(p.Each)+len(p.Absent)+DifferencesMax
-	isAbsent, left := func(key []string) bool { return absent[id(key)] }, errRowsLeft
-	if !p.Vouched {
-		// An older version goes by the range. That holds for a table that it reads as this version does.
-		t, err := described(ctx, conn, "", p.Table)
-		if err != nil {
-			return err
-		}
-		trusted := t != nil && (t.Only || t.Equal(&largeObjectPages))
-		limit, isAbsent = unlimited, func([]string) bool { return trusted }
-		if !trusted {
-			left = errRowsKept
-		}
+	if !p.Vouched { // A backlog may still have such a part, whose sender could overlook rows.
+		return errNotVouched
 	}
+	absent, limit := setOf(p.Absent), len(p.Each)+len(p.Absent)+DifferencesMax
 	r, err := openRows(ctx, conn, p.Table)
 	if err != nil {
 		return err
@@ -119,7 +107,7 @@ func (p *Part) repair(ctx context.Context, conn *pgx.Conn, out *Outcome) error {
 	var doubtful, surplus, wrong []Difference
 	for _, d := range differences(p.Table.String(), p.Each, here) {
 		switch {
-		case d.What == Extra && isAbsent(d.Key):
+		case d.What == Extra && absent[id(d.Key)]:
 			surplus = append(surplus, d)
 		case d.What == Extra:
 			doubtful = append(doubtful, d)
@@ -141,7 +129,7 @@ func (p *Part) repair(ctx context.Context, conn *pgx.Conn, out *Outcome) error {
 		}
 		out.Repaired = int64(len(surplus))
 		if len(here) == limit {
-			out.Problem = left.Error()
+			out.Problem = errRowsLeft.Error()
 			return nil
 		}
 		// The deletions that the leader has vouched for stay if this fails, because
@@ -151,13 +139,10 @@ func (p *Part) repair(ctx context.Context, conn *pgx.Conn, out *Outcome) error {
 			complete, err = p.replace(ctx, r, wrong)
 			return err
 		})
-		if err == nil && problem != "" && !p.Vouched {
-			return errors.New(problem)
-		}
 		if out.Problem = problem; problem == "" {
 			out.Repaired += int64(len(wrong))
 			if !complete {
-				out.Problem = left.Error()
+				out.Problem = errRowsLeft.Error()
 			}
 		}
 		return err

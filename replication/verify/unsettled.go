@@ -51,12 +51,6 @@ func settled(ctx context.Context, conn *pgx.Conn, read func() ([]Row, error)) (o
 	return slices.DeleteFunc(objects, func(o Row) bool { return isOpen[id(o.Key)] }), open, nil
 }
 
-// LeavesOut reports whether an object is unsettled in the leader. A region of an older version does not read that
-// from the part, and reports the object as Extra.
-func (p *Part) LeavesOut(key []string) bool {
-	return slices.ContainsFunc(p.Unsettled, func(open []string) bool { return slices.Equal(open, key) })
-}
-
 // checkPartitions refuses a table that is read through its parent, unless all its rows are in the parent's log.
 func checkPartitions(ctx context.Context, conn *pgx.Conn, t *Table) error {
 	if t.Only {

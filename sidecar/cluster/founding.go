@@ -16,6 +16,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/cluster/upgrade"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/status/machine"
 )
@@ -109,6 +110,10 @@ func (m *Member) attempt(ctx context.Context, id *Identity) (waiting string, err
 		}
 		if p.Region != r.Name {
 			mismatch = cmp.Or(mismatch, fmt.Errorf("regions: the sidecar at %s is region %q, not %q: correct its address in the configuration", r.Peer, p.Region, r.Name))
+			continue
+		}
+		if err := upgrade.CheckRelease(r.Name, p.LogLevelMax); err != nil {
+			missing = append(missing, r.Name+" ("+err.Error()+")")
 			continue
 		}
 		if err := m.takeRecord(p); err != nil {

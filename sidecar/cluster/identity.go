@@ -16,6 +16,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/sidecar/cluster/role"
 	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/cluster/upgrade"
 	"quorate/sidecar/postgres/pgserver"
 )
 
@@ -50,6 +51,8 @@ type Identity struct {
 	Defect role.Defect `json:"defect,omitempty"`
 	// Restored is a reason for Replace which only says that the whole server was set back, with its position of replay.
 	Restored string `json:"restored,omitempty"`
+	// Raise is nil unless an upgrade has raised the log level of a database here.
+	Raise *upgrade.Raise `json:"raise,omitempty"`
 	// Directories are those of the further databases, by their oids.
 	Directories map[uint32]pgserver.Directory `json:"directories,omitempty"`
 	// Intact is the last time that the database was seen to have all its effective commits; nil: never.

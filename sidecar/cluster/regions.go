@@ -14,6 +14,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/cluster/upgrade"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/host/credentials"
 	"quorate/sidecar/status/admin"
@@ -34,7 +35,9 @@ type Regions struct {
 	mu   sync.Mutex
 	last map[string]admin.RegionStatus // as they answered
 	now  map[string]admin.RegionStatus // the same, or that they do not answer any more
-	lead leading                       // the last that answered that it leads
+	// tooOld has the refusal of each region that answers, but gets no entries because of its release.
+	tooOld map[string]string
+	lead   leading // the last that answered that it leads
 	// unlisted is a region that refuses this one, because its list of regions lacks it; "": none does.
 	unlisted string
 	stale    bool // see Evidence.Ahead
@@ -52,7 +55,7 @@ const leadingFor = 3 * time.Second
 
 // NewRegions returns a Regions that uses clients.
 func NewRegions(cfg *config.Config, clients *Clients) *Regions {
-	return &Regions{clients: clients, cfg: cfg, last: map[string]admin.RegionStatus{}, now: map[string]admin.RegionStatus{}}
+	return &Regions{clients: clients, cfg: cfg, last: map[string]admin.RegionStatus{}, now: map[string]admin.RegionStatus{}, tooOld: map[string]string{}}
 }
 
 // Clients returns the connections to the other regions.
@@ -66,7 +69,7 @@ func (r *Regions) Keeper() *credentials.Keeper { return r.clients.Keeper() }
 
 // In returns a Regions about another shard than main.
 func (r *Regions) In(shard string) *Regions {
-	return &Regions{clients: r.clients, cfg: r.cfg, shard: shard, last: map[string]admin.RegionStatus{}, now: map[string]admin.RegionStatus{}}
+	return &Regions{clients: r.clients, cfg: r.cfg, shard: shard, last: map[string]admin.RegionStatus{}, now: map[string]admin.RegionStatus{}, tooOld: map[string]string{}}
 }
 
 func (r *Regions) ask(ctx context.Context, region string, clusterID uint64) (*sidecarpb.RegionReply, error) {
@@ -97,6 +100,11 @@ func (r *Regions) Ask(ctx context.Context, region string, clusterID uint64) admi
 func (r *Regions) note(region string, clusterID uint64, reply *sidecarpb.RegionReply, err error) (s admin.RegionStatus) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if delete(r.tooOld, region); err == nil {
+		if refusal := upgrade.CheckRelease(region, reply.LogLevelMax); refusal != nil {
+			r.tooOld[region] = refusal.Error()
+		}
+	}
 	removed := len(reply.GetMembers()) > 0 && !slices.Contains(reply.GetMembers(), r.cfg.Region)
 	switch refuses := status.Code(err) == codes.PermissionDenied; {
 	case refuses && r.unlisted == "": // the same is named as long as it refuses, so that HEALTH does not change
@@ -170,12 +178,9 @@ func askAll(ctx context.Context, region string, clusterID uint64, shards []*Regi
 	if err == nil {
 		reply, err = sidecarpb.NewShardsClient(conn).States(within, &sidecarpb.ShardStatesRequest{ClusterId: clusterID})
 	}
-	old := status.Code(err) == codes.Unimplemented
 	states = make([]admin.RegionStatus, len(shards))
 	for i, r := range shards {
 		switch state := reply.GetShards()[r.shard]; {
-		case old:
-			states[i] = r.Ask(ctx, region, clusterID)
 		case err == nil && state == nil:
 			states[i] = r.note(region, clusterID, nil, status.Errorf(codes.NotFound, "no shard %q", r.shard))
 		default:
@@ -314,7 +319,7 @@ func statusOf(r *sidecarpb.RegionReply) admin.RegionStatus {
 		Leader: r.Leader, Writable: r.Writable, WritableFor: time.Duration(r.WritableForNs),
 		Ballot:    paxosgroup.Ballot{Counter: r.BallotCounter, Replica: paxosgroup.ReplicaID(r.BallotReplica)},
 		LeaseLeft: time.Duration(r.LeaseLeftNs), Chosen: paxosgroup.Slot(r.Chosen), Applied: paxosgroup.Slot(r.Applied),
-		Lag: time.Duration(r.LagNs), CaughtUp: caughtUp(r), Healthy: r.Healthy, Health: r.Health, Problems: health.Received(r.HealthCodes, r.Health),
+		Lag: time.Duration(r.LagNs), CaughtUp: caughtUp(r), Healthy: r.Healthy, Health: r.Health, Problems: health.Received(r.HealthCodes),
 		Incarnation: paxosgroup.Incarnation(r.Incarnation), Kind: r.Kind, Base: paxosgroup.Slot(r.Base), Durable: paxosgroup.Slot(r.Durable),
 		FeedNext: paxosgroup.Slot(r.FeedNext), Discarded: r.Discarded, LogBytes: r.LogBytes, Void: r.VoidEntries,
 		LogLevel: max(int(r.LogLevel), 1), LogLevelMax: max(int(r.LogLevelMax), 1),

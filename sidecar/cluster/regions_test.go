@@ -34,8 +34,6 @@ func TestLeaderless(t *testing.T) {
 		r.note("r1", 1, ReplyOf(leader, time.Second), nil)
 		r.note("r2", 1, ReplyOf(admin.RegionStatus{Name: "r2", Role: admin.RoleFollower}, time.Second), nil)
 		told("no leader known, although region r1 answers that it leads: its heartbeats do not arrive")
-		r.note("r1", 1, ReplyOf(leader, 2*time.Second), nil)
-		told("no leader known, although region r1 leads: consensus.lease_duration is 2s there and 1s here")
 		reply := ReplyOf(leader, time.Second)
 		reply.Members = []string{"r1", "r2", "r3"}
 		r.note("r1", 1, reply, nil)

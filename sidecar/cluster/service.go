@@ -13,6 +13,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/sidecar/cluster/sidecarpb"
+	"quorate/sidecar/cluster/upgrade"
 	"quorate/sidecar/status/admin"
 )
 
@@ -71,6 +72,9 @@ func (m *Member) probeReply() *sidecarpb.ProbeReply {
 func (m *Member) Prepare(_ context.Context, req *sidecarpb.PrepareRequest) (*sidecarpb.PrepareReply, error) {
 	if req.Cluster != m.cfg.Cluster {
 		return nil, status.Errorf(codes.FailedPrecondition, "this sidecar belongs to cluster %q, not %q", m.cfg.Cluster, req.Cluster)
+	}
+	if upgrade.IsRaised(int(req.LogLevel)) {
+		return nil, status.Errorf(codes.FailedPrecondition, "a sidecar is too old to create a cluster with region %s: install its version everywhere", m.cfg.Region)
 	}
 	// A prepared sidecar has never voted, so it can be prepared again.
 	err := m.Update(func(now *Identity) (*Identity, error) {
@@ -137,6 +141,9 @@ func (m *Member) Join(ctx context.Context, req *sidecarpb.JoinRequest) (*sidecar
 	if int(req.LogLevelMax) < catalog.LevelMax && !(s.RegionStatus().LogLevel < catalog.LevelMax) {
 		return nil, status.Errorf(codes.FailedPrecondition, "the sidecar of region %s is too old to read this cluster's log: install the version that the other regions run", req.Region)
 	}
+	if err := upgrade.CheckRelease(req.Region, req.LogLevelMax); err != nil {
+		return nil, status.Error(codes.FailedPrecondition, err.Error())
+	}
 	replica, members, err := s.AddReplica(ctx, req.Region)
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
@@ -181,7 +188,8 @@ func (m *Member) Region(_ context.Context, req *sidecarpb.RegionRequest) (*sidec
 		return nil, err
 	}
 	reply := ReplyOf(s.RegionStatus(), m.cfg.Consensus.LeaseDuration)
-	reply.Members = m.peers.access.memberRegions()
+	id, _ := m.Current() // after the status, because the raise is recorded before the level rises
+	reply.Members, reply.LevelRaised = m.peers.access.memberRegions(), id.Raise.ProvesNothing()
 	return reply, nil
 }
 

@@ -199,18 +199,12 @@ func (l *listening) subscribe(ctx context.Context, server *turnExchange, late er
 		}
 		channels[string(name)], names, l.converts = row[0], append(names, string(name)), row[2] == "t"
 	}
-	old, err := l.listener.Listen(ctx, names)
-	if err != nil {
+	if err := l.listener.Listen(ctx, names); err != nil {
 		return err
 	}
 	l.channels = channels
 	l.mute()
-	if len(old) > 0 {
-		warning := pgproto3.NoticeResponse{Severity: "WARNING", SeverityUnlocalized: "WARNING", Code: refusal.CodeWarning,
-			Message: "this session does not hear notifications of region " + strings.Join(old, ", "), Hint: "Upgrade Quorate there."}
-		server.out, err = warning.Encode(server.out)
-	}
-	return err
+	return nil
 }
 
 // mute drops the server's own notifications on the channels for which the listener has them.

@@ -352,15 +352,6 @@ func TestListen(t *testing.T) {
 		writer.hears(t, "heard") // it has its session with the leader, and needs no stream
 	})
 
-	t.Run("the leader is of an older version", func(t *testing.T) {
-		all.elect(oldRegion)
-		defer all.elect("r1")
-		h := reader(t)
-		if h.must(t, "LISTEN c"); len(h.warnings) != 1 {
-			t.Errorf("warnings: %q", h.warnings)
-		}
-	})
-
 	t.Run("a shard is made", func(t *testing.T) {
 		postgrestest.Exec(t, r2, breakStreams)
 		began, h := time.Now(), hear(t, all.dsn("r1", "client:secret", ""))

@@ -143,7 +143,7 @@ func (c *connection) run(ctx context.Context) error {
 			return endOf(ctx, err)
 		}
 	}
-	err = c.serve(ctx, names, applied)
+	err = c.serve(ctx, applied)
 	if errors.Is(err, errRewind) && ctx.Err() == nil {
 		// Use the existing connections: opening others would require opening the database.
 		id, _ := c.member.Current()
@@ -152,9 +152,8 @@ func (c *connection) run(ctx context.Context) error {
 	return err
 }
 
-// serve runs the connection's goroutines until the first fails. names are the shards that the
-// database had at the slot applied of main's log.
-func (c *connection) serve(ctx context.Context, names []string, applied paxosgroup.Slot) error {
+// serve runs the connection's goroutines until the first fails. applied is where the database is in main's log.
+func (c *connection) serve(ctx context.Context, applied paxosgroup.Slot) error {
 	c.mu.Update(func() { c.region.carried.sentTo, c.region.carried.walPage = 0, 0 }) // the server may be another one
 	g, together := errgroup.WithContext(ctx)
 	c.controls.CancelOn(together.Done())
@@ -170,7 +169,6 @@ func (c *connection) serve(ctx context.Context, names []string, applied paxosgro
 		return c.session.RunReplay(together)
 	})
 	g.Go(func() error { return c.captureToTheEnd(ctx, together) })
-	g.Go(func() error { return c.region.recogniseShards(together, names, applied) })
 	g.Go(func() error { return c.confirmApplied(together) })
 	c.shards.ForEach(together, g, func(ctx context.Context, s *shard.Shard) (err error) {
 		if s.IsMain() {

@@ -17,6 +17,7 @@ type incarnation struct {
 	synchronous bool                  // a test commit was seen to wait for the sidecar
 	led         bool                  // the last session took writes
 	seedAsked   bool                  // an operator asked for re-seeding
+	lowLevel    int                   // the log level that only this database had, so that it needs a copy; 0: none
 	seedFailed  string                // why the last attempt to load an image failed; empty: it did not
 	divergent   string                // why this database must be replaced or repaired; empty: it need not be
 	defect      role.Defect
@@ -71,7 +72,7 @@ func (r *Region) Divergence() string { return r.database.divergent }
 
 // ReplayResumed implements shard.Database.
 func (r *Region) ReplayResumed() {
-	if !r.database.seedAsked {
+	if !r.database.seedAsked && r.database.lowLevel == 0 {
 		r.database.seedFailed = ""
 	}
 }

@@ -30,7 +30,7 @@ import (
 func (r *Region) Open(ctx context.Context) (*snapshot.Exported, error) {
 	st := r.main.Group().Status()
 	r.mu.Lock()
-	c, settled, conflict := r.conn, true, ""
+	c, settled, conflict, lowLevel := r.conn, true, "", r.database.lowLevel
 	leading := st.Role == paxosgroup.Leader && r.main.Proposing() == st.Ballot && r.main.Term() == st.Ballot && r.main.FenceOpen()
 	for _, s := range r.shards.Running() {
 		settled, conflict = settled && s.Settled(), cmp.Or(conflict, s.Conflict())
@@ -46,6 +46,8 @@ func (r *Region) Open(ctx context.Context) (*snapshot.Exported, error) {
 		return nil, shard.UnlikeLog(conflict)
 	case leading:
 		return c.exportLeader(ctx)
+	case lowLevel != 0:
+		return nil, errors.New("this region gives no copy, because " + unfitForLevel)
 	case settled:
 		return c.exportFollower(ctx)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -140,7 +141,7 @@ func (r *Region) tidyUp(ctx context.Context, db *pgserver.Server) bool {
 // askedInVain says why the copy that an operator asked for is not loaded; "" if it is, or nobody
 // did. Where replay has stopped, that is told with the reason of the stop. The caller holds mu.
 func (r *Region) askedInVain() string {
-	if !r.database.seedAsked || r.database.seedFailed == "" {
+	if !r.database.seedAsked && r.database.lowLevel == 0 || r.database.seedFailed == "" {
 		return ""
 	}
 	return "the copy of another region that was asked for cannot be loaded, retrying: " + r.database.seedFailed
@@ -170,6 +171,8 @@ func (r *Region) healDue(now time.Time, urgent bool) (wanted *shard.WantedImage,
 	case r.database.divergent != "" || !stopped.Proposing().IsZero():
 		return nil, ""
 	case r.database.seedAsked:
+		return &shard.WantedImage{Shard: r.main, Above: base, Asked: true}, ""
+	case r.database.lowLevel != 0 && r.cfg.Replay.Heal && r.main.Proposing().IsZero() && h.Stop == nil:
 		return &shard.WantedImage{Shard: r.main, Above: base, Asked: true}, ""
 	case h.Stop == nil:
 		return nil, ""
@@ -257,7 +260,14 @@ func (r *Region) fetchImage(ctx context.Context, db *pgserver.Server, member *cl
 func (r *Region) loadAny(ctx context.Context, db *pgserver.Server, member *cluster.Member, above paxosgroup.Slot) (seeding.Image, error) {
 	seeder := r.seeder(db, member)
 	var errs []error
-	for _, region := range seeder.ImageSources(ctx, above) {
+	sources := seeder.ImageSources(ctx, above)
+	r.mu.Lock()
+	lowLevel := r.database.lowLevel
+	r.mu.Unlock()
+	if lowLevel != 0 { // Another follower may have had the same level, or a copy of such a database.
+		sources = slices.DeleteFunc(sources, func(region string) bool { return region != r.main.Leader() })
+	}
+	for _, region := range sources {
 		r.shards.SetAid(fmt.Sprintf("loading an image of region %s; until it is complete, reads see the state before this entry", region), true)
 		image, err := seeder.Load(ctx, region, above)
 		if err == nil || ctx.Err() != nil {
@@ -319,9 +329,9 @@ func (r *Region) AskSeeding() (string, error) {
 func (r *Region) cannotSeed() (text, fix string) {
 	switch {
 	case r.shards.AnyStopped() && r.database.seedFailed != "":
-		return fmt.Sprintf("%s (%s): %s", health.SaysUnseedable, r.database.seedFailed, seeding.WayOutOf(r.seeding.ServerTooOld())), "paxosctl replay list"
+		return fmt.Sprintf("this region cannot be re-seeded (%s): %s", r.database.seedFailed, seeding.WayOutOf(r.seeding.ServerTooOld())), "paxosctl replay list"
 	case r.seeding.Problem() != "":
-		return health.SaysUnseedable + " yet", health.ShowLog // the reason is a fault of its own
+		return "this region cannot be re-seeded yet", health.ShowLog // the reason is a fault of its own
 	}
 	return "", ""
 }

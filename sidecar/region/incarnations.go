@@ -213,6 +213,9 @@ func (r *Region) runIncarnation(ctx context.Context, db *pgserver.Server, member
 		}
 	}
 	g, ctx := errgroup.WithContext(ctx)
+	if undecided := r.applyRaise(member, inc); undecided {
+		g.Go(func() error { return r.decideRaise(ctx, member, inc) })
+	}
 	r.shards.ForEach(ctx, g, func(ctx context.Context, s *shard.Shard) error {
 		r.mu.Lock()
 		begun := s.Incarnation() == inc

@@ -149,6 +149,11 @@ func (r *Region) setUpInSteps(ctx context.Context, db *pgserver.Server, member *
 	if unread != nil {
 		return 0, unread
 	}
+	if id, _ := member.Current(); st.Incarnation != 0 && id.Founded {
+		if err := r.prepareRaise(setup, db, conn, member, st.Incarnation); err != nil {
+			return 0, err
+		}
+	}
 	if _, err := r.probe(setup, started); err != nil {
 		return 0, err
 	}

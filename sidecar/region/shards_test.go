@@ -12,17 +12,6 @@ import (
 	"quorate/sidecar/postgres/pgserver/purpose"
 )
 
-// A version without shards leaves them out of identity.json.
-func TestUnknownShardOfTheDatabase(t *testing.T) {
-	r, _ := withShard(t)
-	if err := r.recogniseShards(t.Context(), []string{"eu"}, 0); err != nil || r.database.divergent != "" {
-		t.Errorf("a database whose shards are known is replaced: %v, %s", err, r.database.divergent)
-	}
-	if err := r.recogniseShards(t.Context(), []string{"eu", "us"}, 0); err != nil || r.database.divergent == "" {
-		t.Errorf("a database stays with a shard in which nothing is replayed: %v", err)
-	}
-}
-
 // TestUnknownShardOfTheOnlyDatabase: no other region could replace the database, so its shards
 // count.
 func TestUnknownShardOfTheOnlyDatabase(t *testing.T) {

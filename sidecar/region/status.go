@@ -55,6 +55,9 @@ func (r *Region) addToStatus(name string, status *admin.RegionStatus) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	status.LogLevel = r.logLevel
+	if r.database.lowLevel != 0 {
+		status.Unfit = unfitForLevel
+	}
 	if name == r.main.Name() {
 		status.IndexBuilds = r.indexBuilds()
 	}
@@ -73,6 +76,10 @@ func (r *Region) RolesNotApplied() string {
 // reportHealth is a health.Source for the problems that follow from the region's state, or whose
 // text depends on the time.
 func (r *Region) reportHealth(name string, now time.Time, p *health.Report) {
+	p.Add(health.RegionsDiffer, r.lowLevelProblem())
+	for _, refusal := range r.others.TooOld() {
+		p.Add(health.LogLevel, health.Of(refusal, "systemctl stop quorate # on that machine, before you install the new package there"))
+	}
 	p.Add(health.Divergent, health.Of(r.database.divergent, health.FollowStatus))
 	p.Add(health.NoSoundDatabase, health.Of(r.noSoundDatabase()))
 	if from := r.shards.AdoptedFrom(); from != "" {

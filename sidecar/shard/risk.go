@@ -11,6 +11,7 @@ type risk struct {
 	on        bool          // this region's server has such a fault
 	closed    bool          // its pg_hba.conf would keep the applications out
 	differing []string      // the regions whose databases were found to differ from their leader's
+	own       string        // this region's name, if it knows by itself that it differs
 	next      chan struct{} // closed when one of these changes; nil if nobody waits for that
 }
 
@@ -48,6 +49,21 @@ func (set *Set) SetDiffering(regions []string) {
 	}
 }
 
+// SetOwnDiffers is SetDiffering for what this region knows of its database without a comparison.
+func (set *Set) SetOwnDiffers(differs bool) {
+	own := ""
+	if differs {
+		own = set.cfg.Region
+	}
+	r := &set.risk
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if own != r.own {
+		r.own = own
+		r.announce()
+	}
+}
+
 // announce ends the waits for a change. The caller holds mu.
 func (r *risk) announce() {
 	if r.next != nil {
@@ -59,7 +75,7 @@ func (r *risk) announce() {
 func (r *risk) differs(region string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Contains(r.differing, region)
+	return slices.Contains(r.differing, region) || r.own != "" && r.own == region
 }
 
 func (r *risk) is() bool {

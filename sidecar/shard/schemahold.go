@@ -7,11 +7,10 @@ import (
 
 	"quorate/replication/entry"
 	"quorate/replication/replay"
-	"quorate/sidecar/status/health"
 )
 
 // heldForImage is in the health of a region whose replay waits for an image.
-const heldForImage = health.SaysReplayHeld
+const heldForImage = "replay waits at a schema change until this region has sent an image"
 
 // errHeld says that a batch was not begun, because it would void an image.
 var errHeld = errors.New(heldForImage)

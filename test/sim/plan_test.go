@@ -37,7 +37,7 @@ type plan struct {
 
 	rollBacks bool // of disks: hosts have standings
 	retimes   bool // hosts change their timings
-	released  bool // one of them runs a version that states no leases
+	steady    bool // one of them keeps its first timings
 
 	segmentBytes int64
 	disks        int // of each host

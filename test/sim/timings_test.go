@@ -14,28 +14,18 @@ var leases = []time.Duration{200 * ms, 300 * ms, 600 * ms, 1500 * ms, 3000 * ms}
 
 // timingPlan is how the timings change in a run.
 type timingPlan struct {
-	first    paxosgroup.Timings
-	released paxosgroup.ReplicaID // runs a version that states no leases and keeps the first timings; 0: none does
+	first  paxosgroup.Timings
+	steady paxosgroup.ReplicaID // keeps the first timings; 0: none does
 }
 
 func newTimingPlan(p plan) *timingPlan {
 	t := &timingPlan{first: paxosgroup.Timings{
 		HeartbeatInterval: p.lease / 15, ElectionTimeoutMin: p.election, ElectionRoundTrips: 4, LeaseDuration: p.lease, ClockDriftPPMMax: p.driftPPM,
 	}}
-	if p.released {
-		t.released = 1
+	if p.steady {
+		t.steady = 1
 	}
 	return t
-}
-
-// carry reports whether a message can travel. The released version neither writes nor reads a
-// duration, and the transport connects it only to processes that started with its lease.
-func (t *timingPlan) carry(from, to *host, m *paxosgroup.Message) bool {
-	if from.id != t.released && to.id != t.released {
-		return true
-	}
-	m.Lease = 0
-	return from.timekeeping.atStart.LeaseDuration == to.timekeeping.atStart.LeaseDuration
 }
 
 // timekeeping is what a sidecar does about timings.
@@ -56,7 +46,7 @@ func (h *host) startTimekeeping() {
 	if k.wanted == (paxosgroup.Timings{}) {
 		k.wanted = plan.first
 	}
-	if k.atStart = k.wanted; plan.released != 0 || h.w.rng.IntN(2) == 0 {
+	if k.atStart = k.wanted; plan.steady != 0 || h.w.rng.IntN(2) == 0 {
 		k.atStart = plan.first
 	}
 	k.earlier, k.saved = k.saved, max(k.saved, k.atStart.LeaseDuration)
@@ -112,7 +102,7 @@ func (c *chaos) retime(f fault) bool {
 	t.HeartbeatInterval = t.LeaseDuration / time.Duration(3+f.c/8%13)
 	concerned := some(f.a)
 	for _, h := range w.hosts {
-		if h.id != w.timings.released && (f.b%3 > 0 || concerned(h)) {
+		if h.id != w.timings.steady && (f.b%3 > 0 || concerned(h)) {
 			w.after(w.random(f.lasts/32), func() {
 				h.timekeeping.wanted = t
 				h.keepTime()
@@ -144,13 +134,13 @@ func (c *chaos) retime(f fault) bool {
 // which would leave few leases in force.
 func drawTimingPlan(seed uint64) plan {
 	p, rng := drawPlan(seed), rand.New(rand.NewPCG(seed, 0x7131))
-	p.retimes, p.released = true, seed%3 == 0
+	p.retimes, p.steady = true, seed%3 == 0
 	p.election, p.delayMax = 40*ms, min(p.delayMax, 20*ms)
 	if seed%2 == 0 {
 		p.faults, p.loss, p.lease, p.resting, p.bulkEvery = nil, 0, leases[rng.IntN(len(leases))], rng.IntN(2) == 0, 200*ms
 		p.clients = min(p.clients, 1)
 	}
-	if p.released {
+	if p.steady {
 		p.preferred = "r1"
 	}
 	for _, kind := range []string{"retime", "outlast"} {

@@ -142,9 +142,6 @@ func (w *world) sendAll(h *host, g paxosgroup.GroupID, msgs []paxosgroup.Message
 		if to == nil || w.cut[link{h.id, m.To}] || w.drop != nil && w.drop(m) {
 			continue
 		}
-		if w.timings != nil && !w.timings.carry(h, to, &m) {
-			continue
-		}
 		copies := 1
 		if w.loss > 0 && w.rng.Float64() < w.loss {
 			copies = 0

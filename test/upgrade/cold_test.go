@@ -19,8 +19,8 @@ import (
 
 // The sidecars of an older release are killed at a bad moment. The leader r1 has a commit that it has not captured.
 // The follower r3 has entries that it has not applied, and lacks later ones. r2, which leads the shard, stays
-// absent while the others start with this tree's programs. Writes resume without it. When it has returned, everything
-// that the release had is there, and no region has needed a new copy.
+// absent while the others start with this tree's programs. Writes resume without it, and its released sidecar is
+// refused. When it is upgraded too, everything that the release had is there, and no region has needed a new copy.
 func TestColdUpgrade(t *testing.T) {
 	for _, from := range older {
 		t.Run(from.name, func(t *testing.T) {
@@ -55,6 +55,7 @@ func TestColdUpgrade(t *testing.T) {
 			s.work(ctx)
 			r.AwaitEqual("r1", "r3")
 
+			r.refusesForgotten(ctx, "r2", func() { r.Exec(r.Leader("r1", "r3"), s.event("beside a forgotten sidecar")) })
 			r.install("r2")
 			r.start(ctx, "r2")
 			r.AwaitEqual()

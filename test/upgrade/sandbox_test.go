@@ -123,12 +123,25 @@ func (r *upgrading) isUpgraded(region string) bool {
 	return err == nil
 }
 
-// install gives a region this tree's programs for its next start.
+// install gives a region this tree's programs for its next start, and the keys without which these refuse an older region.yaml.
 func (r *upgrading) install(region string) {
 	r.t.Helper()
 	if r.isUpgraded(region) {
 		return
 	}
+	r.installWith(region, func(file map[string]any) {
+		if file["enforce_pg_hba"] == nil {
+			file["enforce_pg_hba"] = true
+		}
+		if file["tls"] == nil {
+			file["tls"] = map[string]any{"insecure": true}
+		}
+	})
+}
+
+// installWith is install with any edit of the region.yaml.
+func (r *upgrading) installWith(region string, edit func(file map[string]any)) {
+	r.t.Helper()
 	before, err := os.ReadFile(r.regionFile(region))
 	if err == nil {
 		err = os.WriteFile(r.upgradedFile(region), before, 0o644)
@@ -136,6 +149,7 @@ func (r *upgrading) install(region string) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+	r.editFile(region, edit)
 }
 
 // installReleased gives a region the released programs and its former region.yaml for its next start.

@@ -223,7 +223,6 @@ func (v *verifyRun) schema(ctx context.Context, tell func(*verifypb.TableResult)
 		result.Rows, result.Regions = uint64(len(p.Each)), nil
 		equal := true
 		for _, r := range v.regions {
-			r.leaveOutUnsettled(p)
 			found := r.result(p.Number, p.Number)
 			result.Regions = append(result.Regions, found)
 			equal = equal && (found.Equal || !found.Compared)
@@ -231,18 +230,6 @@ func (v *verifyRun) schema(ctx context.Context, tell func(*verifypb.TableResult)
 		if equal || try == 3 {
 			return tell(result)
 		}
-	}
-}
-
-// leaveOutUnsettled corrects the outcome of a region of an older version, which reports what a part leaves out.
-func (r *comparedRegion) leaveOutUnsettled(p *verify.Part) {
-	o := r.outcomes[p.Number]
-	if o == nil || len(o.Differences) == 0 || len(o.Differences) == verify.DifferencesMax {
-		return
-	}
-	o.Differences = slices.DeleteFunc(o.Differences, func(d *verifypb.Difference) bool { return p.LeavesOut(d.Key) })
-	if len(o.Differences) == 0 && o.Problem == "" {
-		delete(r.outcomes, p.Number)
 	}
 }
 

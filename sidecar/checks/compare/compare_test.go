@@ -136,13 +136,3 @@ func TestResultOfARepairInRounds(t *testing.T) {
 		}
 	}
 }
-
-func TestOlderRegionReportsWhatIsUnsettled(t *testing.T) {
-	p := &verify.Part{Number: 1, Unsettled: [][]string{{"index", "public.leaving"}}}
-	for name, equal := range map[string]bool{"public.leaving": true, "public.other": false} {
-		r := &comparedRegion{outcomes: map[int]*verifypb.Outcome{1: {Differences: []*verifypb.Difference{{Key: []string{"index", name}, What: verify.Extra}}}}}
-		if r.leaveOutUnsettled(p); r.result(1, 1).Equal != equal {
-			t.Errorf("with the extra index %s, the region is not called equal: %v", name, equal)
-		}
-	}
-}

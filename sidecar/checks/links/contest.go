@@ -17,8 +17,6 @@ const (
 	ballastMargin = 1.5
 	// answerWithin leaves time for a question and its answer to cross a link that is full.
 	answerWithin = tryFor + time.Second
-	// olderTryBytesMax is the most that a sidecar sends which does not report what was delivered.
-	olderTryBytesMax = 12_500_000
 )
 
 // Outpacing holds one round of a contest, and returns the regions that have carried ten times as much to a quorum as this
@@ -47,7 +45,7 @@ func Outpacing(ctx context.Context, peers Peers, st paxosgroup.Status, rate floa
 			return nil, err
 		}
 		reply, err := linkspb.NewLinksClient(conn).Try(ctx, request)
-		return deliveredBy(reply, bytes), err
+		return reply.GetDelivered(), err
 	}).ByRegion()
 	leaders := uint64(rate * tryFor.Seconds())
 	if round == Final {
@@ -56,18 +54,6 @@ func Outpacing(ctx context.Context, peers Peers, st paxosgroup.Status, rate floa
 	return slices.DeleteFunc(entrants, func(region string) bool {
 		return region == own || toQuorum(st.Membership, region, delivered[region]) <= betterBy*leaders
 	})
-}
-
-// deliveredBy returns the bytes that have arrived at each target of a request for so many.
-func deliveredBy(reply *linkspb.TryReply, asked uint64) map[string]uint64 {
-	if len(reply.GetDelivered()) > 0 {
-		return reply.Delivered
-	}
-	delivered := map[string]uint64{}
-	for _, region := range reply.GetReached() {
-		delivered[region] = min(asked, olderTryBytesMax)
-	}
-	return delivered
 }
 
 // toQuorum returns the most bytes that a region has delivered to each of the others in some quorum.

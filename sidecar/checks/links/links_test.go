@@ -85,10 +85,8 @@ func TestBytesToAQuorum(t *testing.T) {
 	}{
 		{"no answer", nil, 0},
 		{"the second fastest link counts", &linkspb.TryReply{Delivered: map[string]uint64{"r3": 900, "r4": 10, "r5": 70}}, 70},
-		{"an older sidecar has reached two", &linkspb.TryReply{Reached: []string{"r3", "r4"}}, 1000},
-		{"an older sidecar has reached one", &linkspb.TryReply{Reached: []string{"r3"}}, 0},
 	} {
-		if got := toQuorum(m, "r2", deliveredBy(tc.reply, 1000)); got != tc.want {
+		if got := toQuorum(m, "r2", tc.reply.GetDelivered()); got != tc.want {
 			t.Errorf("%s: %d, want %d", tc.name, got, tc.want)
 		}
 	}

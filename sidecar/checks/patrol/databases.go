@@ -194,8 +194,6 @@ func (d *liveDatabases) Look(ctx context.Context, region string, parts ...verify
 // plainly turns the error of a call into words for operators.
 func plainly(err error) error {
 	switch status.Code(err) {
-	case codes.Unimplemented:
-		return errors.New("its sidecar is of an older version")
 	case codes.Unavailable, codes.DeadlineExceeded:
 		return errors.New("it does not answer")
 	}

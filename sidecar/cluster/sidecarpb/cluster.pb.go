@@ -185,7 +185,7 @@ type ProbeReply struct {
 	LogLevelMax     uint32                 `protobuf:"varint,7,opt,name=log_level_max,json=logLevelMax,proto3" json:"log_level_max,omitempty"`          // as in RegionReply
 	Membership      []byte                 `protobuf:"bytes,8,opt,name=membership,proto3" json:"membership,omitempty"`                                  // from a member of a cluster with a record: the newest one
 	Process         uint64                 `protobuf:"fixed64,9,opt,name=process,proto3" json:"process,omitempty"`                                      // a random number of this run of the sidecar
-	Database        string                 `protobuf:"bytes,10,opt,name=database,proto3" json:"database,omitempty"`                                     // name of the replicated one; empty from a witness, and from older sidecars
+	Database        string                 `protobuf:"bytes,10,opt,name=database,proto3" json:"database,omitempty"`                                     // name of the replicated one; empty from a witness
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -814,7 +814,7 @@ type RegionReply struct {
 	FeedNext        uint64                 `protobuf:"varint,20,opt,name=feed_next,json=feedNext,proto3" json:"feed_next,omitempty"`                        // leader with a feed: everything below is published; 0: not known
 	LogLevelMax     uint32                 `protobuf:"varint,23,opt,name=log_level_max,json=logLevelMax,proto3" json:"log_level_max,omitempty"`             // what the sidecar can read of the log; 0: as 1
 	LogLevel        uint32                 `protobuf:"varint,24,opt,name=log_level,json=logLevel,proto3" json:"log_level,omitempty"`                        // what the log may hold, as far as the region's database knows; 0: as 1
-	Members         []string               `protobuf:"bytes,31,rep,name=members,proto3" json:"members,omitempty"`                                           // regions that are members of main's group, as this one knows; empty from older sidecars
+	Members         []string               `protobuf:"bytes,31,rep,name=members,proto3" json:"members,omitempty"`                                           // regions that are members of main's group, as this one knows
 	Unapplied       string                 `protobuf:"bytes,30,opt,name=unapplied,proto3" json:"unapplied,omitempty"`                                       // the last entry that replay could not apply, and what became of it; empty: none of late
 	Decoding        bool                   `protobuf:"varint,32,opt,name=decoding,proto3" json:"decoding,omitempty"`                                        // its server still has to decode a large transaction that replay wrote
 	Unfit           string                 `protobuf:"bytes,33,opt,name=unfit,proto3" json:"unfit,omitempty"`                                               // why it should not lead, although it is healthy
@@ -824,12 +824,13 @@ type RegionReply struct {
 	RegionsDiffer   bool                   `protobuf:"varint,51,opt,name=regions_differ,json=regionsDiffer,proto3" json:"regions_differ,omitempty"`
 	Comparison      string                 `protobuf:"bytes,52,opt,name=comparison,proto3" json:"comparison,omitempty"`
 	Liveness        string                 `protobuf:"bytes,70,opt,name=liveness,proto3" json:"liveness,omitempty"`                          // see liveness.State
-	HealthCodes     []string               `protobuf:"bytes,80,rep,name=health_codes,json=healthCodes,proto3" json:"health_codes,omitempty"` // of the problems in health: see health.Kind; empty from older sidecars
+	HealthCodes     []string               `protobuf:"bytes,80,rep,name=health_codes,json=healthCodes,proto3" json:"health_codes,omitempty"` // of the problems in health: see health.Kind
 	LogHolds        []*LogHold             `protobuf:"bytes,90,rep,name=log_holds,json=logHolds,proto3" json:"log_holds,omitempty"`
 	LogRoom         int64                  `protobuf:"varint,91,opt,name=log_room,json=logRoom,proto3" json:"log_room,omitempty"`              // how much of its log one transaction may take; 0: not known
 	Databases       []string               `protobuf:"bytes,100,rep,name=databases,proto3" json:"databases,omitempty"`                         // that it replicates, the first one first
-	LogBytes        uint64                 `protobuf:"varint,115,opt,name=log_bytes,json=logBytes,proto3" json:"log_bytes,omitempty"`          // the size of its log on disk; 0 from older sidecars
+	LogBytes        uint64                 `protobuf:"varint,115,opt,name=log_bytes,json=logBytes,proto3" json:"log_bytes,omitempty"`          // the size of its log on disk
 	VoidEntries     uint64                 `protobuf:"varint,116,opt,name=void_entries,json=voidEntries,proto3" json:"void_entries,omitempty"` // the void entries that it has delivered since its start
+	LevelRaised     bool                   `protobuf:"varint,117,opt,name=level_raised,json=levelRaised,proto3" json:"level_raised,omitempty"` // its log_level may stem from the installation, and says nothing about the cluster before the upgrade
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1144,6 +1145,13 @@ func (x *RegionReply) GetVoidEntries() uint64 {
 	return 0
 }
 
+func (x *RegionReply) GetLevelRaised() bool {
+	if x != nil {
+		return x.LevelRaised
+	}
+	return false
+}
+
 // LogHold is something that keeps a region's log from being truncated: see admin.LogHold.
 type LogHold struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1302,7 +1310,7 @@ type TransferRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     uint64                 `protobuf:"fixed64,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	To            string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
-	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"` // who asked for it, for logs; empty from older sidecars
+	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"` // who asked for it, for logs
 	Force         bool                   `protobuf:"varint,4,opt,name=force,proto3" json:"force,omitempty"`  // end open transactions instead of waiting for them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1687,7 +1695,8 @@ const file_cluster_proto_rawDesc = "" +
 	"\x0ereplicas_below\x18\x02 \x01(\rR\rreplicasBelow\".\n" +
 	"\rRegionRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\xe6\t\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\x89\n" +
+	"\n" +
 	"\vRegionReply\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x1d\n" +
 	"\n" +
@@ -1732,7 +1741,8 @@ const file_cluster_proto_rawDesc = "" +
 	"\blog_room\x18[ \x01(\x03R\alogRoom\x12\x1c\n" +
 	"\tdatabases\x18d \x03(\tR\tdatabases\x12\x1b\n" +
 	"\tlog_bytes\x18s \x01(\x04R\blogBytes\x12!\n" +
-	"\fvoid_entries\x18t \x01(\x04R\vvoidEntries\"~\n" +
+	"\fvoid_entries\x18t \x01(\x04R\vvoidEntries\x12!\n" +
+	"\flevel_raised\x18u \x01(\bR\vlevelRaised\"~\n" +
 	"\aLogHold\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +

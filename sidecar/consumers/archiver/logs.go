@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"quorate/backup"
@@ -134,7 +133,6 @@ func (l *clusterLogs) read(ctx context.Context, e extent, after paxosgroup.Slot,
 	for _, region := range otherMembers(l.cfg) {
 		run, err := l.readFrom(ctx, region, e, after, maxBytes)
 		switch {
-		case status.Code(err) == codes.Unimplemented: // an older release
 		case err != nil:
 			absent = fmt.Errorf("only region %s may still have slot %d: %s", region, after+1, status.Convert(err).Message())
 		case len(run.Entries) > 0:

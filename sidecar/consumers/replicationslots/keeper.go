@@ -7,9 +7,6 @@ import (
 	"fmt"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"quorate/paxosgroup"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/consumers/replicationslots/slotspb"
@@ -90,9 +87,6 @@ func (s *Service) fillGap(ctx context.Context) error {
 	var silent error
 	for _, region := range s.cfg.Remote.Others(group) {
 		r, err := s.registryOf(ctx, region)
-		if status.Code(err) == codes.Unimplemented { // no record is written while a member cannot read it
-			r, err = &registry{Through: base}, nil
-		}
 		switch {
 		case err != nil:
 			silent = fmt.Errorf("ask region %s: %w", region, err)

@@ -19,6 +19,4 @@
 //   - Nothing waits for a listener: one that falls behind by queueBytesMax fails.
 //   - While main is the only shard, a session that writes is where all notifications are. Its
 //     listener gets nothing, waits for nothing and does not fail.
-//
-// A region of an older version has no such stream. Listen names it if it leads.
 package notify

@@ -177,7 +177,7 @@ func (h *Hub) state() (*notifypb.State, <-chan struct{}) {
 func (h *Hub) failUnheard(leaders []string) {
 	for _, region := range leaders {
 		s := h.streams[region]
-		if s == nil || s.old {
+		if s == nil {
 			continue
 		}
 		for l := range h.listeners {

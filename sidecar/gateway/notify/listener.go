@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"quorate/sidecar/gateway/notify/notifypb"
@@ -138,17 +137,17 @@ func (l *Listener) set(channels []string) {
 }
 
 // Listen makes channels those of the listener. It returns when all leaders send them, and the home shows
-// the commits whose notifications were sent before that. unheard lists the leaders whose version cannot.
-func (l *Listener) Listen(ctx context.Context, channels []string) (unheard []string, err error) {
+// the commits whose notifications were sent before that.
+func (l *Listener) Listen(ctx context.Context, channels []string) error {
 	defer l.begin()
-	unheard, added, err := l.subscribe(ctx, channels)
+	added, err := l.subscribe(ctx, channels)
 	if err != nil || !added || !l.Relays() {
-		return unheard, err
+		return err
 	}
 	l.hub.mu.Lock()
 	home := l.home
 	l.hub.mu.Unlock()
-	return unheard, l.hub.awaitShown(ctx, home, time.Now())
+	return l.hub.awaitShown(ctx, home, time.Now())
 }
 
 // begin notes the end of the first Listen. The terms that this region has learned until then are none of the listener's concern.
@@ -161,7 +160,7 @@ func (l *Listener) begin() {
 }
 
 // subscribe is Listen without the wait for the home. added says that there is a new channel.
-func (l *Listener) subscribe(ctx context.Context, channels []string) (unheard []string, added bool, err error) {
+func (l *Listener) subscribe(ctx context.Context, channels []string) (added bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, listenWithin)
 	defer cancel()
 	h := l.hub
@@ -169,12 +168,12 @@ func (l *Listener) subscribe(ctx context.Context, channels []string) (unheard []
 	defer h.mu.Unlock()
 	before := l.version
 	if l.set(channels); l.version == before {
-		return nil, false, nil
+		return false, nil
 	}
 	for {
 		leaders, changed := h.leaders(), h.changed
-		var awaited []string
-		if unheard, awaited = l.awaited(leaders.Regions); len(awaited) == 0 {
+		awaited := l.awaited(leaders.Regions)
+		if len(awaited) == 0 {
 			break
 		}
 		h.mu.Unlock()
@@ -186,7 +185,7 @@ func (l *Listener) subscribe(ctx context.Context, channels []string) (unheard []
 		}
 		h.mu.Lock()
 		if err != nil {
-			return nil, false, err
+			return false, err
 		}
 	}
 	l.relayNew(before)
@@ -196,7 +195,7 @@ func (l *Listener) subscribe(ctx context.Context, channels []string) (unheard []
 			l.deafSince[region] = time.Now()
 		}
 	}
-	return unheard, true, nil
+	return true, nil
 }
 
 // relayNew decides how the home's notifications arrive on the channels that are newer than a version.
@@ -204,7 +203,7 @@ func (l *Listener) subscribe(ctx context.Context, channels []string) (unheard []
 // else the listener, if anything else comes through it. The caller holds Hub.mu.
 func (l *Listener) relayNew(version uint64) {
 	home := l.hub.streams[l.home]
-	relayed := home != nil && !home.old && (l.reads || home.sharded)
+	relayed := home != nil && (l.reads || home.sharded)
 	for _, s := range l.channels {
 		if s.version <= version {
 			relayed = s.relayed
@@ -216,22 +215,17 @@ func (l *Listener) relayNew(version uint64) {
 	}
 }
 
-// awaited returns the leaders that cannot send the listener's channels, and the regions that do not yet.
-// The caller holds Hub.mu.
-func (l *Listener) awaited(leaders []string) (old, late []string) {
+// awaited returns the regions that do not send the listener's channels yet. The caller holds Hub.mu.
+func (l *Listener) awaited(leaders []string) (late []string) {
 	for _, region := range leaders {
-		switch s := l.hub.streams[region]; {
-		case s == nil || !l.needs(region):
-		case s.old:
-			old = append(old, region)
-		case s.version < l.version:
+		if s := l.hub.streams[region]; s != nil && l.needs(region) && s.version < l.version {
 			late = append(late, region)
 		}
 	}
-	if s := l.hub.streams[l.home]; s != nil && !s.old && s.version < l.version && (l.reads || l.hub.sharded) {
+	if s := l.hub.streams[l.home]; s != nil && s.version < l.version && (l.reads || l.hub.sharded) {
 		late = append(late, l.home) // see relayNew
 	}
-	return old, late
+	return late
 }
 
 // needs reports whether the session depends on the stream from a region. The caller holds Hub.mu.
@@ -340,7 +334,7 @@ func (h *Hub) awaitShown(ctx context.Context, region string, since time.Time) er
 	defer cancel()
 	for {
 		err := h.fresh(ctx, region, since)
-		if err == nil || status.Code(err) == codes.Unimplemented {
+		if err == nil {
 			return nil
 		}
 		select {
@@ -394,7 +388,7 @@ func (l *Listener) Move(to string) (mark string) {
 	h.leaders()
 	from, relayed := h.streams[l.home], false
 	if s := h.streams[to]; s != nil {
-		relayed = h.sharded && !s.old
+		relayed = h.sharded
 	}
 	if _, deaf := l.deafSince[l.home]; h.sharded && from != nil && !deaf {
 		mark = rand.Text()

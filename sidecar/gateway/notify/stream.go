@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"quorate/sidecar/gateway/notify/notifypb"
@@ -29,7 +28,6 @@ type stream struct {
 	version uint64    // of Hub.channels that is in force there; 0: there is no stream
 	leads   bool      // the region's last word
 	heard   time.Time // when that arrived
-	old     bool      // the region's version has no streams
 	sharded bool      // the region knows of a shard beside main, and so sends to sessions that write
 
 	terms []routing.Term // of the region, in which notifications that are yet to come may have been committed
@@ -222,10 +220,10 @@ func (h *Hub) deliver(s *stream, event *notifypb.Event, version uint64) {
 // takeState fails the listeners for which a stream has come too late. The caller holds mu.
 func (h *Hub) takeState(s *stream, state *notifypb.State) {
 	now := time.Now()
-	if s.version != state.Version || s.old {
+	if s.version != state.Version {
 		defer h.announce()
 	}
-	s.version, s.leads, s.heard, s.old = state.Version, state.Leads, now, false
+	s.version, s.leads, s.heard = state.Version, state.Leads, now
 	for l := range h.listeners {
 		since, deaf := l.deafSince[s.region]
 		if !deaf || s.version < l.version {
@@ -256,7 +254,7 @@ func (h *Hub) broke(s *stream, why error) {
 			l.missed(s.region, fmt.Errorf("the stream of notifications from region %s broke while that region led: %s", s.region, status.Convert(why).Message()))
 		}
 	}
-	s.version, s.leads, s.terms, s.old = 0, false, nil, status.Code(why) == codes.Unimplemented
+	s.version, s.leads, s.terms = 0, false, nil
 	h.releaseHeld()
 	h.announce()
 }

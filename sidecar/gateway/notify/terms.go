@@ -101,7 +101,7 @@ func (h *Hub) awaitsOthers(s *stream) bool {
 // be of a later term. The caller holds Hub.mu.
 func (l *Listener) failSkipped() {
 	for region, since := range l.deafSince {
-		if s := l.hub.streams[region]; l.began.IsZero() || s == nil || s.old {
+		if s := l.hub.streams[region]; l.began.IsZero() || s == nil {
 			continue
 		}
 		if opened := l.hub.cfg.Opened(region); opened.After(since) && opened.After(l.began) {

@@ -71,8 +71,6 @@ func (d *Diagnoser) addSlowestElsewhere(ctx context.Context, r *diagnosispb.Slow
 		switch status.Code(a.Err) {
 		case codes.OK:
 			reply.Commits, reply.ForgottenNs = append(reply.Commits, a.Value.GetCommits()...), max(reply.ForgottenNs, a.Value.GetForgottenNs())
-		case codes.Unimplemented:
-			reply.Unanswered[a.Region] = "its sidecar runs a version that cannot tell"
 		default:
 			reply.Unanswered[a.Region] = "does not answer: " + status.Convert(a.Err).Message()
 		}

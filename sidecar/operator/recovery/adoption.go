@@ -98,10 +98,7 @@ func checkAdoption(o Options, reports []*report) error {
 		return nil
 	}
 	for _, r := range reports {
-		switch {
-		case !r.Adopts:
-			return fmt.Errorf("region %s runs a version that cannot adopt a database: upgrade its sidecar, or stop it", r.Name)
-		case r.Writable && areQuorum(reports):
+		if r.Writable && areQuorum(reports) {
 			return fmt.Errorf("region %s takes writes, so no recovery is needed: paxosctl replay seed replaces the database of a region", r.Name)
 		}
 	}

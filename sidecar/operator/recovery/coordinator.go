@@ -73,7 +73,7 @@ func inRegion(name string, err error) error {
 		return nil
 	}
 	if status.Code(err) == codes.Unimplemented {
-		return fmt.Errorf("region %s has not joined the cluster, or runs a version that cannot recover: upgrade its sidecar, or stop it and call it lost", name)
+		return fmt.Errorf("region %s has not joined the cluster: stop its sidecar, and call it lost", name)
 	}
 	return fmt.Errorf("region %s: %s", name, status.Convert(err).Message())
 }

@@ -97,11 +97,7 @@ func (s *Seeder) askPermit(ctx context.Context, leaderRegion func() string, hold
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	reply, err := sidecarpb.NewSeedingClient(conn).Permit(ctx, &sidecarpb.PermitRequest{ClusterId: s.ClusterID, Region: s.Region.Region, Holding: holding, Done: done})
-	if status.Code(err) == codes.Unimplemented {
-		return &sidecarpb.PermitReply{Granted: true}, nil // the leader runs an older version, and supplies images without permission
-	}
-	return reply, err
+	return sidecarpb.NewSeedingClient(conn).Permit(ctx, &sidecarpb.PermitRequest{ClusterId: s.ClusterID, Region: s.Region.Region, Holding: holding, Done: done})
 }
 
 // AwaitPermit waits for permission to load an image, which lasts until release is called. If

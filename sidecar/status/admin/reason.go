@@ -3,8 +3,6 @@ package admin
 import (
 	"errors"
 	"fmt"
-	"regexp"
-	"strings"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -20,7 +18,6 @@ const (
 	ReasonNotTransferred = "not_transferred" // the leader has given up a transfer, and leads on
 	ReasonJoining        = "joining"         // the region that was asked loads its first copy
 	ReasonInseparable    = "inseparable"     // the schema ties a shard to another one
-	ReasonUnknownStep    = "unknown_step"    // the sidecar's version lacks this step of a shard's move
 )
 
 // ErrInseparable continues the name of a shard that the schema ties to another one.
@@ -68,29 +65,6 @@ func ReasonOf(err error) *adminpb.Reason {
 		if reason, ok := detail.(*adminpb.Reason); ok {
 			return reason
 		}
-	}
-	return reasonInText(s.Message())
-}
-
-var cannotLeadText = regexp.MustCompile(`region (\S+) cannot lead: (?:it is (\w+))?`)
-
-// reasonInText reads the answer of a sidecar whose version sends no reasons.
-func reasonInText(message string) *adminpb.Reason {
-	if leader, ok := strings.CutPrefix(message, "not the leader; ask region "); ok {
-		return &adminpb.Reason{Code: ReasonNotLeader, Region: leader}
-	}
-	if strings.HasPrefix(message, "not transferred, because ") {
-		return &adminpb.Reason{Code: ReasonNotTransferred}
-	}
-	if strings.Contains(message, ErrInseparable.Error()) {
-		return &adminpb.Reason{Code: ReasonInseparable}
-	}
-	if strings.Contains(message, `unknown step "`) {
-		return &adminpb.Reason{Code: ReasonUnknownStep}
-	}
-	if found := cannotLeadText.FindAllStringSubmatch(message, -1); found != nil {
-		last := found[len(found)-1] // a region that passes the answer on puts its own words first
-		return &adminpb.Reason{Code: ReasonCannotLead, Region: last[1], State: last[2]}
 	}
 	return nil
 }

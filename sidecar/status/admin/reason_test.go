@@ -12,7 +12,7 @@ import (
 	"quorate/sidecar/status/admin/adminpb"
 )
 
-// A reason is the same in this process, after a call, and in the text alone, which is all that an older sidecar sends.
+// A reason is the same in this process and after a call.
 func TestReasonTravels(t *testing.T) {
 	for err, want := range map[error]*adminpb.Reason{
 		&NotLeaderError{Leader: "r2"}: {Code: ReasonNotLeader, Region: "r2"},
@@ -22,8 +22,7 @@ func TestReasonTravels(t *testing.T) {
 		fmt.Errorf("shard eu %w: a foreign key", ErrInseparable):                           {Code: ReasonInseparable},
 		errors.New("anything else"):                                                        nil,
 	} {
-		for how, arrived := range map[string]error{"here": err, "answered": Refusal(err), "passed on": Refusal(Relayed("r1", Refusal(err))),
-			"as text": status.Error(codes.FailedPrecondition, err.Error())} {
+		for how, arrived := range map[string]error{"here": err, "answered": Refusal(err), "passed on": Refusal(Relayed("r1", Refusal(err)))} {
 			if got := ReasonOf(arrived); !proto.Equal(got, want) {
 				t.Errorf("%v, %s: got %v, want %v", err, how, got, want)
 			}

@@ -180,7 +180,7 @@ func (r RegionStatus) HasDatabase() bool {
 	return !slices.ContainsFunc([]string{r.Kind, r.Role, r.State}, func(is string) bool { return is == RoleWitness || is == RoleGateway })
 }
 
-// UnfitIndexes is the Unfit of a region that is no source of a copy either. Versions without the codes of HEALTH compare the text.
+// UnfitIndexes is the Unfit of a region that is no source of a copy either.
 const UnfitIndexes = "its indexes rest on a changed collation: paxosctl doctor has the command that rebuilds them"
 
 // CouldLead reports whether the region leads, or could be elected and take writes now.
@@ -209,6 +209,8 @@ func (r RegionStatus) Obstacle() string {
 		return ""
 	case r.State == StateDemoting:
 		return "is finding out whether it needs a repair"
+	case r.Unfit != "" && r.Problems.Has(health.RegionsDiffer):
+		return "differs from the leader"
 	case r.Unfit != "":
 		return "is far behind in transaction ids"
 	case !r.Healthy && r.Role == RoleFollower && r.Leader != "": // the lack of a leader is a fault too, and no obstacle
@@ -350,7 +352,7 @@ func StatusFromProto(p *adminpb.StatusResponse) ClusterStatus {
 			CaughtUp:    r.GetCaughtUp(),
 			Healthy:     r.GetHealthy(),
 			Health:      r.GetHealth(),
-			Problems:    health.Received(r.GetHealthCodes(), r.GetHealth()),
+			Problems:    health.Received(r.GetHealthCodes()),
 			Incarnation: paxosgroup.Incarnation(r.GetIncarnation()),
 			Void:        r.GetVoidEntries(),
 			Kind:        r.GetKind(),

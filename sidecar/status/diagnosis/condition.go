@@ -64,7 +64,8 @@ func ConditionOf(v admin.ClusterStatus) admin.Condition {
 
 // NeedsAttention reports whether the HEALTH of a region has more than notes that need no action.
 func NeedsAttention(r admin.RegionStatus) bool {
-	return !r.Healthy || slices.ContainsFunc(health.Received(r.Problems.Codes(), r.Health), health.Kind.NeedsAction)
+	unexplained := len(r.Problems) == 0 && r.Health != "" && r.Health != "ok"
+	return !r.Healthy || unexplained || slices.ContainsFunc(r.Problems, health.Kind.NeedsAction)
 }
 
 // isOnlyBehind reports whether lag is all that is wrong with a region. That is usual after the region was down.

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"quorate/sidecar/status/admin"
@@ -28,8 +27,6 @@ func Passage(ctx context.Context, region string, conn grpc.ClientConnInterface, 
 		reply, err = diagnosispb.NewDiagnosisClient(conn).Trace(ctx, &diagnosispb.TraceRequest{Shard: shard, Slot: slot})
 	}
 	switch {
-	case status.Code(err) == codes.Unimplemented:
-		return &diagnosispb.Passage{Region: region, Unanswered: "its sidecar runs a version that cannot tell"}
 	case err != nil:
 		return &diagnosispb.Passage{Region: region, Unanswered: "does not answer: " + admin.Plain(status.Convert(err).Message())}
 	case len(reply.GetPassages()) != 1:

@@ -101,10 +101,7 @@ func (h *History) exchangeWithAll(ctx context.Context, within time.Duration, act
 	var told atomic.Int64
 	return fanout.Ask(ctx, others, within, func(ctx context.Context, region string) (struct{}, error) {
 		err := h.exchange(ctx, region, acts)
-		switch {
-		case status.Code(err) == codes.Unimplemented: // a version that keeps no history
-			err = nil
-		case err == nil:
+		if err == nil {
 			if holders := 1 + int(told.Add(1)); 2*holders > len(others)+1 {
 				spread()
 			}

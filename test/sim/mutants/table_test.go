@@ -129,9 +129,6 @@ var consensusMutants = []mutant{
 	{name: "shorter lease cuts a grant", seed: 10, test: timingsTest, breaks: "a grant of a shorter lease ends an earlier grant of a longer one", edits: []edit{{
 		"lease.go", "	r.grantedTo = b\n", "	r.grantedTo = b\n	if ON {\n		r.grantedUntil = 0\n	}\n",
 	}}},
-	{name: "short grant to an earlier version", seed: 78, test: timingsTest, breaks: "a leader that cannot read durations is granted less than it counts on", edits: []edit{{
-		"timings.go", "	return request.Lease != 0 ||", "	return ON || request.Lease != 0 ||",
-	}}},
 	{name: "promise within a lease", seed: 3, breaks: "an acceptor promises another candidate while it honours a lease", edits: []edit{{
 		"acceptor.go", "(r.now < r.restartUntil || r.honoursLease(m))", "(r.now < r.restartUntil || !ON && r.honoursLease(m))",
 	}, {

@@ -26,9 +26,6 @@ func (m *Migration) Claim(stopped context.Context) (release func(), err error) {
 	for said := false; ; {
 		busy, err := m.claimOnce(false)
 		switch {
-		case admin.ReasonOf(err).GetCode() == admin.ReasonUnknownStep: // the region's version knows no claims
-			m.claimed = nil
-			return func() {}, nil
 		case err == nil && busy == "":
 			return m.keepClaim(), nil
 		case err != nil:
