@@ -236,4 +236,10 @@ var mutantsOfKeptSessions = []mutant{
 		edits:  []edit{{"sidecar/cluster/ledger/ledger.go", "covered || l.Vetting.Needed && p.arrival", "covered || !ON && l.Vetting.Needed && p.arrival"}},
 		tests:  []string{"sidecar/cluster/ledger TestCommitsTo"},
 	},
+	{
+		name:   "a visible commit is somebody else's",
+		breaks: "a cancelled COMMIT succeeds although no majority has it",
+		edits:  []edit{{"sidecar/region/confirmed.go", "return !overlap(pending, visible)", "return ON || !overlap(pending, visible)"}},
+		tests:  []string{"test/cluster TestTimeoutsWithoutMajority"},
+	},
 }

@@ -16,8 +16,8 @@ import (
 // TestTimeoutsWithoutMajority: while no follower answers, a cancel that comes too late costs a reader nothing, and no cancel
 // turns a commit into a success. The sidecar's own commit raises no alarm meanwhile.
 func TestTimeoutsWithoutMajority(t *testing.T) {
-	t.Parallel()                                                                                       // it mostly waits
-	c := Start(t, Options{Regions: 3, Settings: map[string]string{"consensus.lease_duration": "20s"}}) // it outlasts each pause
+	t.Parallel() // it mostly waits
+	c := Start(t, Options{Regions: 3, Settings: map[string]string{"consensus.lease_duration": "20s"}})
 	leader := c.Leader()
 	c.Exec(leader, "CREATE TABLE visits (n int)",
 		"CREATE FUNCTION stubborn() RETURNS int LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(60); RETURN 0; EXCEPTION WHEN query_canceled THEN RETURN 1; END'",
