@@ -28,7 +28,7 @@ func TestChains(t *testing.T) {
 	s.administer(r, "CREATE ROLE svc LOGIN")
 	s.writeFiles(r, rules{"pg_hba.conf": ownLine + "\nhostssl all svc all trust clientcert=verify-ca\n"})
 	tally := map[string]int{}
-	for round := 0; round < *chainRounds && !t.Failed(); round++ {
+	for round := 0; round < *chainRounds; round++ {
 		p := ca.drawPKI(dice{rand.New(rand.NewPCG(*seed, uint64(round)))})
 		s.writePKI(p.caFile, p.lists)
 		s.reload(r)
@@ -52,11 +52,11 @@ func TestChains(t *testing.T) {
 			case admitted && p.isNamedIn(strings.Join(gaps, "\n"), client.key):
 				tally["excused"]++
 			default:
-				t.Errorf("seed %d, round %d: %v\nthe server: %v\nthe verifier: %v\n%v", *seed, round, client, direct, err, p)
+				t.Fatalf("seed %d, round %d: %v\nthe server: %v\nthe verifier: %v\n%v", *seed, round, client, direct, err, p)
 			}
 		}
 	}
-	if t.Log(tally); !t.Failed() && (tally["admitted true"] < tally["admitted false"]/2 || tally["admitted false"] == 0 || tally["excused"] > tally["admitted true"]/10) {
+	if t.Log(tally); tally["admitted true"] < tally["admitted false"]/2 || tally["admitted false"] == 0 || tally["excused"] > tally["admitted true"]/5 {
 		t.Error("the chains are too one-sided to show much")
 	}
 }
@@ -65,8 +65,8 @@ func readDir(path, pattern string) (map[string][]byte, error) {
 	entries, err := os.ReadDir(path)
 	files, wanted := map[string][]byte{}, regexp.MustCompile(pattern)
 	for _, entry := range entries {
-		if text, err := os.ReadFile(filepath.Join(path, entry.Name())); err == nil && wanted.MatchString(entry.Name()) {
-			files[entry.Name()] = text
+		if wanted.MatchString(entry.Name()) {
+			files[entry.Name()], _ = os.ReadFile(filepath.Join(path, entry.Name())) // nil for a link that leads nowhere
 		}
 	}
 	return files, err

@@ -127,8 +127,8 @@ func resolve(ctx context.Context, address netip.Addr) (string, error) {
 func (f *Facts) Dir(path, pattern string) (map[string][]byte, error) {
 	files := map[string][]byte{}
 	return files, f.session(f.ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		rows, _ := conn.Query(ctx, `SELECT name, pg_read_binary_file($1 || '/' || name) FROM pg_ls_dir($1, true, false) name
-			WHERE CASE WHEN name ~ $2 THEN NOT (pg_stat_file($1 || '/' || name, true)).isdir END`, path, pattern) // ForEachRow returns the error.
+		rows, _ := conn.Query(ctx, `SELECT name, CASE WHEN NOT (pg_stat_file($1 || '/' || name, true)).isdir THEN pg_read_binary_file($1 || '/' || name) END
+			FROM pg_ls_dir($1, true, false) name WHERE name ~ $2`, path, pattern) // ForEachRow returns the error.
 		var name string
 		var text []byte
 		_, err := pgx.ForEachRow(rows, []any{&name, &text}, func() error { files[name] = text; return nil })

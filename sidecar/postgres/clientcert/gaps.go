@@ -22,14 +22,24 @@ func (v *Verifier) Gaps(dir Dir, now time.Time) (gaps []string, err error) {
 		if err != nil {
 			return nil, &DirError{err}
 		}
+		dangling := map[string]string{} // by the file's name without its number
 		for _, file := range slices.Sorted(maps.Keys(files)) {
-			b := s.parsed(file, files[file])
+			b, series := s.parsed(file, files[file]), strings.TrimRight(file, "0123456789")
+			if files[file] == nil {
+				dangling[series] = file
+			} else if link := dangling[series]; link != "" && len(b.lists) > 0 {
+				gaps = append(gaps, fmt.Sprintf("a revocation list of %q comes after the link %s, which leads nowhere: run openssl rehash", b.lists[0].issuer, link))
+			} else if link != "" {
+				gaps = append(gaps, fmt.Sprintf("the file %s comes after the link %s, which leads nowhere: run openssl rehash", file, link))
+			}
 			certificates, lists = append(certificates, b.certificates...), append(lists, b.lists...)
 		}
 	}
 	for i, c := range certificates {
 		if err := c.gap(certificates[:i], now); err != nil {
 			gaps = append(gaps, fmt.Sprintf("the certificate of the CA %q %v", c.subject, err))
+		} else if s.checksRevocation() && c.isUncoveredRoot(lists, now) {
+			gaps = append(gaps, fmt.Sprintf("the root %q is not cleared by a revocation list of its own, which the gateway and older versions of OpenSSL demand", c.subject))
 		}
 	}
 	for _, l := range lists {
@@ -60,6 +70,17 @@ func (c *certificate) gap(earlier []*certificate, now time.Time) error {
 		return errors.New("has a twin with another issuer or key, and the gateway demands that a client is valid under both")
 	}
 	return nil
+}
+
+// isUncoveredRoot reports whether the clients of a root are accepted only by an OpenSSL that does not check whether
+// roots are revoked. Without any list, a CA has no clients in any version.
+func (c *certificate) isUncoveredRoot(lists []*list, now time.Time) bool {
+	if c.fault != nil || !c.isRoot() || !c.isCurrent(now) {
+		return false
+	}
+	own := slices.DeleteFunc(slices.Clone(lists), func(l *list) bool { return !l.issuer.equals(c.subject) })
+	hasCurrent := slices.ContainsFunc(own, func(l *list) bool { return l.fault == nil && l.isCurrent(now) })
+	return (hasCurrent && c.allows(x509.KeyUsageCRLSign) || !c.mayIssue(true)) && checkRevocation(c, c, own, now) != nil
 }
 
 func (l *list) gap(certificates []*certificate) error {

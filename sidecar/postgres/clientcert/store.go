@@ -50,8 +50,8 @@ func SameNames(some, others [][]byte) bool {
 
 func (a Authority) checksRevocation() bool { return len(a.Revocations) > 0 || a.RevocationDir != "" }
 
-// Dir returns the contents of those files of a directory whose names match a regular expression, by their names. It
-// leaves out links that lead nowhere.
+// Dir returns the contents of those files of a directory whose names match a regular expression, by their names. A
+// link that leads nowhere has the content nil.
 type Dir func(path, pattern string) (map[string][]byte, error)
 
 // DirError says that ssl_crl_dir could not be read, so that nothing is known about a certificate.
@@ -106,34 +106,42 @@ func newStore(a Authority) *store {
 
 // certificatesOf looks into the directory only for a subject that the files lack, as OpenSSL does.
 func (s *store) certificatesOf(subject name, dir Dir) (found []*certificate, err error) {
-	take := func(b *bundle) {
+	take := func(b *bundle, hidden bool) {
 		for _, c := range b.certificates {
-			if c.subject.equals(subject) && !slices.ContainsFunc(found, c.equals) {
+			if !hidden && c.subject.equals(subject) && !slices.ContainsFunc(found, c.equals) {
 				found = append(found, c)
 			}
 		}
 	}
-	if take(s.files()); len(found) == 0 {
+	if take(s.files(), false); len(found) == 0 {
 		err = s.readDir(dir, subject.hash(), "", take)
 	}
 	return found, err
 }
 
-func (s *store) listsOf(issuer name, dir Dir) (found []*list, err error) {
-	take := func(b *bundle) {
+// listsOf returns an issuer's lists as each version of OpenSSL may find them.
+func (s *store) listsOf(issuer name, dir Dir) (views [][]*list, err error) {
+	var certain, all []*list
+	take := func(b *bundle, hidden bool) {
 		for _, l := range b.lists {
-			if l.issuer.equals(issuer) {
-				found = append(found, l)
+			if !l.issuer.equals(issuer) {
+				continue
+			}
+			if all = append(all, l); !hidden {
+				certain = all
 			}
 		}
 	}
-	take(s.files())
-	err = s.readDir(dir, issuer.hash(), "r", take)
-	return found, err
+	take(s.files(), false)
+	if err = s.readDir(dir, issuer.hash(), "r", take); len(all) > len(certain) {
+		return [][]*list{certain, all}, err
+	}
+	return [][]*list{all}, err
 }
 
-// readDir passes on the files HASH.KIND0, HASH.KIND1 and so on. As OpenSSL, it stops at the first one that is missing.
-func (s *store) readDir(dir Dir, hash, kind string, take func(*bundle)) error {
+// readDir passes on the files HASH.KIND0, HASH.KIND1 and so on, up to the first one that is missing. hidden says that a
+// link before the file leads nowhere. Older versions of OpenSSL stop at such a link, and newer ones go on.
+func (s *store) readDir(dir Dir, hash, kind string, take func(b *bundle, hidden bool)) error {
 	if s.RevocationDir == "" {
 		return nil
 	}
@@ -141,13 +149,14 @@ func (s *store) readDir(dir Dir, hash, kind string, take func(*bundle)) error {
 	if err != nil {
 		return &DirError{err}
 	}
-	for i := 0; ; i++ {
+	for i, hidden := 0, false; ; i++ {
 		file := hash + "." + kind + strconv.Itoa(i)
 		text, exists := files[file]
 		if !exists {
 			return nil
 		}
-		take(s.parsed(file, text))
+		hidden = hidden || text == nil
+		take(s.parsed(file, text), hidden)
 	}
 }
 

@@ -120,12 +120,14 @@ func (s *search) check(chain []*certificate) error {
 		if !s.checksRevocation() {
 			continue
 		}
-		lists, err := s.listsOf(c.issuer, s.dir)
-		if err == nil {
-			err = checkRevocation(c, chain[min(i+1, len(chain)-1)], lists, s.now)
-		}
+		views, err := s.listsOf(c.issuer, s.dir)
 		if err != nil {
 			return err
+		}
+		for _, lists := range views {
+			if err := checkRevocation(c, chain[min(i+1, len(chain)-1)], lists, s.now); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
