@@ -83,8 +83,6 @@ type Replica struct {
 	absorbed     uint64  // of its changes
 	restartUntil Instant // until when a lease granted before the restart may last
 
-	leaseAtStart time.Duration // see statedOr
-
 	// Elections.
 	role         Role
 	stage        stage
@@ -135,7 +133,7 @@ func New(cfg Config, st Restored, store Storage, now Instant) (*Replica, error) 
 		st.Chosen = st.Base.Slot
 	}
 	r := &Replica{
-		cfg: cfg, store: store, now: now, begun: now, leaseAtStart: cfg.LeaseDuration,
+		cfg: cfg, store: store, now: now, begun: now,
 		rng:      rand.New(rand.NewPCG(cfg.Seed, uint64(cfg.Group)<<32|uint64(cfg.ID))),
 		promised: st.Promised,
 		base:     st.Base, chosen: st.Base.Slot, judge: st.Base.Judge,

@@ -111,7 +111,7 @@ type ender struct {
 // inCommit is a condition on t, a row of pg_stat_get_activity. It includes what precedes the wait for a majority: deferred
 // triggers, and the flush. A statement that only writes WAL is met in another state soon.
 const inCommit = `t.wait_event IN ('SyncRep', 'WALWrite', 'WalWrite', 'WALSync', 'WalSync')
-	OR t.state = 'active' AND t.wait_event IS DISTINCT FROM 'ClientRead' AND t.query ~* '^[[:space:]]*(commit|end)\M[[:space:][:alpha:]]*;?[[:space:]]*$'`
+	OR t.state = 'active' AND t.wait_event IS DISTINCT FROM 'ClientRead' AND t.query ~* '^[[:space:]]*(commit|end)\M[[:space:][:alpha:]]*;?[[:space:]]*$' COLLATE "C"`
 
 // start begins after the time grace. stop reports whether a session was terminated.
 func (e *ender) start(ctx context.Context, grace time.Duration) (stop func() (ended bool, err error)) {

@@ -375,7 +375,7 @@ func TestNoLeader(t *testing.T) {
 	t.Parallel()
 	var left atomic.Bool
 	all := start(t, func(c *Config) { c.leaderWait, c.HasLeft = 100*time.Millisecond, left.Load })
-	for leader, want := range map[string]string{"": "no region leads", oldRegion: "too old"} {
+	for leader, want := range map[string]string{"": "no region leads"} {
 		all.elect("r1")
 		all.elect(leader)
 		_, err := pgx.Connect(t.Context(), all.dsn("r1", "client:secret", ""))

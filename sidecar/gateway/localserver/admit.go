@@ -48,12 +48,6 @@ func (h *Server) DoubtfulRules() []string { return h.rules.Doubts() }
 // Authorities returns the subjects of the CAs whose clients this region's server accepts.
 func (h *Server) Authorities() [][]byte { return h.rules.Authorities() }
 
-// enforces reports whether a client's own line decides about it. Without a cluster record, the setting can be on
-// while an older gateway still runs. That one names no client, and its clients are not locked out during the upgrade.
-func (h *Server) enforces(c routing.Client) bool {
-	return h.cfg.Current().EnforcePgHBA && (c.Address.IsValid() || h.cfg.Record() != nil)
-}
-
 // decide returns the line that admits a client, and the rules that it belongs to. loaded is pgserver.Verifier.Loaded.
 func (h *Server) decide(ctx context.Context, o routing.Request, loaded time.Time) (*admission.Rules, *hba.Line, error) {
 	if !o.Client.Address.IsValid() {

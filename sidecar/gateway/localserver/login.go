@@ -89,7 +89,7 @@ func (h *Server) begin(ctx context.Context, o routing.Request) (*localAttempt, e
 		return nil, h.unanswered(ctx, err)
 	}
 	a := &localAttempt{local: h, request: o, password: is.verifier, target: target}
-	if h.enforces(o.Client) {
+	if h.cfg.Current().EnforcePgHBA {
 		if err := a.admit(ctx); err != nil {
 			return nil, err
 		}

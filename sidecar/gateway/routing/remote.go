@@ -9,8 +9,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/gateway/refusal"
@@ -45,11 +43,6 @@ func (r *Router) beginRemoteLogin(ctx, life context.Context, region string, o Re
 	v := answer.GetVerifier()
 	if err == nil && v == nil {
 		err = pgwire.ErrMalformed
-	}
-	if status.Code(err) == codes.Unimplemented {
-		old := refusal.New(refusal.CodeCannotConnectNow, "the sidecar of region %s is too old to take sessions from other regions", region)
-		old.Hint = "Upgrade it, or connect to that region's PostgreSQL server."
-		err = old
 	}
 	if !stop() && err == nil {
 		err = ctx.Err()

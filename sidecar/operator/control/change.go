@@ -78,11 +78,8 @@ func (p *Placer) changeAnywhere(ctx context.Context, r *controlpb.ChangeRequest,
 			say("%s", progress.Step)
 		}
 	}
-	switch {
-	case errors.Is(err, io.EOF):
+	if errors.Is(err, io.EOF) {
 		return nil
-	case status.Code(err) == codes.Unimplemented:
-		return fmt.Errorf("region %s, which leads, runs a version that cannot change shards: upgrade all regions first", leader)
 	}
 	return admin.Relayed(leader, err)
 }

@@ -75,6 +75,7 @@ var (
 	FollowersBehind        = define("followers_behind", Note, "#a-failover-would-be-slow")
 	Membership             = define("membership_pending", Note, inTable)
 	Unclassified           = define("unclassified", Note, inTable)
+	LeaseDiffers           = define("lease_differs", Fault, inTable) // like Unclassified, a released code that no sidecar reports now
 )
 
 // inTable is the section of a kind whose row in the runbook's table has the whole remedy, or links to a guide.
