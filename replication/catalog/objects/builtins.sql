@@ -83,7 +83,11 @@ DECLARE
     pattern CONSTANT text := ':funcid (' || array_to_string(sources, '|') || ') ';
     ours    CONSTANT oid[] := ARRAY(SELECT n.oid FROM pg_namespace n WHERE n.nspname IN ('quorate', 'quorate_fence') AND sources[1] < 16320);
     place   record;
-    call    record;
+    object  oid;
+    holder  regclass; -- the object's relation, if it has one
+    lasting boolean;
+    source  oid;
+    target  oid;
 BEGIN
     FOR place IN SELECT * FROM (VALUES
             ('pg_attrdef', 'adbin', 'adrelid', 'true'),
@@ -97,8 +101,8 @@ BEGIN
             ('pg_statistic_ext', 'stxexprs', 'stxrelid', 'true'),
             ('pg_trigger', 'tgqual', 'tgrelid', 'tgfoid NOT IN (SELECT p.oid FROM pg_proc p WHERE p.pronamespace = ANY ($4))'),
             ('pg_type', 'typdefaultbin', '0', 'true')) p (catalog, tree, relation, condition) LOOP
-        FOR call IN EXECUTE format($find$
-                SELECT o.oid, c.oid::regclass AS relation, c.relpersistence, f.source, f.target
+        FOR object, holder, lasting, source, target IN EXECUTE format($find$
+                SELECT o.oid, c.oid, c.relpersistence <> 't', f.source, f.target
                   FROM (SELECT oid, %2$I::text AS tree, %3$s::oid AS relation FROM %1$I
                          WHERE (oid >= 16384 OR %3$s = 'pg_replication_origin_status'::regclass) AND %4$s OFFSET 0) o
                   JOIN unnest($2, $3) f (source, target) ON strpos(o.tree, format(':funcid %%s ', f.source)) > 0
@@ -106,15 +110,15 @@ BEGIN
                  WHERE o.tree ~ $1 ORDER BY c.oid$find$, place.catalog, place.tree, place.relation, place.condition)
             USING pattern, sources, targets, ours LOOP
             -- No session may be using the old expression. Unlike LOCK, this locks any kind of relation, and no other.
-            IF call.relpersistence <> 't' THEN
-                EXECUTE format('ALTER TABLE %s OWNER TO %s', call.relation, (SELECT c.relowner::regrole FROM pg_class c WHERE c.oid = call.relation));
+            IF lasting THEN
+                EXECUTE format('ALTER TABLE %s OWNER TO %s', holder, (SELECT c.relowner::regrole FROM pg_class c WHERE c.oid = holder));
             END IF;
             EXECUTE format('UPDATE %I SET %2$I = quorate.replace_in_tree(%2$I, $2, $3) WHERE oid = $1', place.catalog, place.tree)
-              USING call.oid, format(':funcid %s ', call.source), format(':funcid %s ', call.target);
-            UPDATE pg_class c SET relname = c.relname WHERE c.oid = call.relation; -- makes all sessions read it again
-            DELETE FROM pg_depend d WHERE d.classid = place.catalog::regclass AND d.objid = call.oid
-               AND d.refclassid = 'pg_proc'::regclass AND d.refobjid IN (call.source, call.target);
-            INSERT INTO pg_depend SELECT place.catalog::regclass, call.oid, 0, 'pg_proc'::regclass, call.target, 0, 'n' WHERE call.target >= 16320;
+              USING object, format(':funcid %s ', source), format(':funcid %s ', target);
+            UPDATE pg_class c SET relname = c.relname WHERE c.oid = holder; -- makes all sessions read it again
+            DELETE FROM pg_depend d WHERE d.classid = place.catalog::regclass AND d.objid = object
+               AND d.refclassid = 'pg_proc'::regclass AND d.refobjid IN (source, target);
+            INSERT INTO pg_depend SELECT place.catalog::regclass, object, 0, 'pg_proc'::regclass, target, 0, 'n' WHERE target >= 16320;
         END LOOP;
     END LOOP;
     -- No plan depends on a built-in function. This makes all sessions forget theirs.
