@@ -169,7 +169,7 @@ func (r *replayer) configure() (err error) {
 	if r.roles.further {
 		r.cfg.States[rolesState] = r.roles.apply
 	}
-	r.cfg.DDL = r.roles.around(l.withoutOmitted(r.source.around(r.cfg.DDL)))
+	r.cfg.DDL = r.roles.around(l.withoutOmitted(r.source.around(inDatabaseOfCron(l.cfg.Name, r.cfg.DDL))))
 	for _, oid := range l.omitted {
 		r.cfg.Omitted[oid] = true
 	}
