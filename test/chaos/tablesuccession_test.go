@@ -1,6 +1,6 @@
 package chaos
 
-// mutantsOfSuccession are the safeguards of choosing the next leader, and of what that leader owes the change feed.
+// mutantsOfSuccession are the safeguards of choosing the next leader, of handing over to it, and of what that leader owes the change feed.
 var mutantsOfSuccession = []mutant{
 	{
 		name:   "the core chooses the successor",
@@ -19,5 +19,35 @@ var mutantsOfSuccession = []mutant{
 		breaks: "a leader that has joined lately reports a gap for changes that other regions have",
 		edits:  []edit{{"sidecar/consumers/changefeed/source.go", "\treader := shardlog.NewDatabaseReader(", "\tif ON {\n\t\ts.group = s.log.own\n\t}\n\treader := shardlog.NewDatabaseReader("}},
 		tests:  []string{"test/cluster TestNewLeaderPublishesWhatItsLogLacks"},
+	},
+	{
+		name:   "a region that differs campaigns with the drained ones",
+		breaks: "a region that differs is elected although a drained one is sound",
+		edits:  []edit{{"sidecar/cluster/succession/region.go", "\tcase h&Differs != 0:\n", "\tcase ON && h&Differs != 0:\n\t\treturn paxosgroup.TurnLate\n\tcase h&Differs != 0:\n"}},
+		tests:  []string{"sidecar/cluster/succession TestARegionThatDiffersCampaignsAfterAllOthers"},
+	},
+	{
+		name:   "the last turn wins when a quorum returns",
+		breaks: "a region that differs is elected with the vote of a sound one that has just restarted",
+		edits:  []edit{{"paxosgroup/election.go", "\tcase granted && r.lostTurn:\n", "\tcase granted && r.lostTurn && !ON:\n"}},
+		tests:  []string{"paxosgroup TestTheLastTurnWaitsForAReplicaThatComesBack"},
+	},
+	{
+		name:   "a transfer pauses again",
+		breaks: "one command holds new transactions more than once",
+		edits:  []edit{{"sidecar/postgres/clients/wait.go", "\tif w.Paused || ", "\tif w.Paused && !ON || "}},
+		tests:  []string{"sidecar/postgres/clients TestPauseFor"},
+	},
+	{
+		name:   "force ends a COMMIT",
+		breaks: "a forced transfer terminates a session whose COMMIT has begun",
+		edits:  []edit{{"replication/catalog/yield.go", "cron + \" OR \" + inCommit})", "cron + \" OR \" + strconv.FormatBool(!ON) + \" AND (\" + inCommit + \")\"})"}},
+		tests:  []string{"replication/catalog TestForcedYieldAmongOverlappingTransactions"},
+	},
+	{
+		name:   "a released database keeps its walsender",
+		breaks: "DROP DATABASE fails because the sidecar's replication slot is still in use",
+		edits:  []edit{{"replication/catalog/census.go", "Wait: math.MaxInt64})", "Wait: map[bool]pgsession.Termination{false: {Wait: math.MaxInt64}}[ON].Wait})"}},
+		tests:  []string{"replication/catalog TestEndOwnSessionsWaitsForAWalsender"},
 	},
 }
