@@ -112,7 +112,7 @@ func (s subtree) contains(content []byte) (bool, error) {
 	case ipAddress:
 		return inNetwork(content, s.Base.Bytes), nil
 	case hostName:
-		return base == "" || lower(text) == lower(base) || strings.HasSuffix(lower(text), "."+strings.TrimPrefix(lower(base), ".")), nil
+		return base == "" || folded(text) == folded(base) || strings.HasSuffix(folded(text), "."+strings.TrimPrefix(folded(base), ".")), nil
 	case uri:
 		if m := plainURI.FindStringSubmatch(text); m != nil {
 			return isHost(m[1], base), nil
@@ -120,7 +120,7 @@ func (s subtree) contains(content []byte) (bool, error) {
 	case emailAddress:
 		if at := strings.LastIndex(text, "@"); at >= 0 {
 			if own := strings.LastIndex(base, "@"); own >= 0 {
-				return (own == 0 || base[:own] == text[:at]) && lower(base[own:]) == lower(text[at:]), nil
+				return (own == 0 || base[:own] == text[:at]) && folded(base[own:]) == folded(text[at:]), nil
 			}
 			return isHost(text[at+1:], base), nil
 		}
@@ -131,9 +131,9 @@ func (s subtree) contains(content []byte) (bool, error) {
 // isHost compares the host of an address with a constraint. Only one that begins with a dot stands for a domain.
 func isHost(host, base string) bool {
 	if strings.HasPrefix(base, ".") {
-		return len(host) > len(base) && strings.HasSuffix(lower(host), lower(base))
+		return len(host) > len(base) && strings.HasSuffix(folded(host), folded(base))
 	}
-	return lower(host) == lower(base)
+	return folded(host) == folded(base)
 }
 
 // inNetwork takes a network as its address, followed by its mask.

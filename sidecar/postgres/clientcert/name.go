@@ -52,7 +52,7 @@ func parseName(der []byte) (name, error) {
 		n.attributes = append(n.attributes, relative...)
 		for i, a := range relative {
 			if text, isText := a.text(); isText {
-				words := strings.FieldsFunc(lower(text), func(r rune) bool { return strings.ContainsRune(" \t\n\v\f\r", r) })
+				words := strings.FieldsFunc(folded(text), func(r rune) bool { return strings.ContainsRune(" \t\n\v\f\r", r) })
 				relative[i].Value = asn1.RawValue{Tag: asn1.TagUTF8String, Bytes: []byte(strings.Join(words, " "))}
 			}
 		}
@@ -65,8 +65,8 @@ func parseName(der []byte) (name, error) {
 	return n, nil
 }
 
-// lower changes only the letters of ASCII, as OpenSSL does.
-func lower(text string) string {
+// folded puts only the letters of ASCII in lower case, as OpenSSL does.
+func folded(text string) string {
 	b := []byte(text)
 	for i, c := range b {
 		if 'A' <= c && c <= 'Z' {
