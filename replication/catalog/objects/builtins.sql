@@ -70,10 +70,6 @@ CREATE OR REPLACE VIEW quorate.wrapped_builtins AS
       FROM pg_catalog.pg_proc w JOIN pg_catalog.pg_proc o ON o.proname = ('quorate_' || w.proname)::name AND o.proargtypes = w.proargtypes AND o.oid < 16320
      WHERE w.oid BETWEEN 16320 AND 16383;
 
--- replace_in_tree is replace for a stored expression, which no cast makes of a text.
-CREATE OR REPLACE FUNCTION quorate.replace_in_tree(pg_node_tree, text, text) RETURNS pg_node_tree
-LANGUAGE internal IMMUTABLE STRICT AS 'replace_text';
-
 -- rebind_calls makes each stored call of one of some functions a call of the one at the same place in another list. It
 -- changes the stored expressions, because the commands that define them again would read whole tables, and a materialized view has
 -- none. Quorate's own objects keep their calls of the built-in functions.
@@ -113,7 +109,7 @@ BEGIN
             IF lasting THEN
                 EXECUTE format('ALTER TABLE %s OWNER TO %s', holder, (SELECT c.relowner::regrole FROM pg_class c WHERE c.oid = holder));
             END IF;
-            EXECUTE format('UPDATE %I SET %2$I = quorate.replace_in_tree(%2$I, $2, $3) WHERE oid = $1', place.catalog, place.tree)
+            EXECUTE format('UPDATE %I SET %2$I = quorate.node_tree(replace(%2$I::text, $2, $3)) WHERE oid = $1', place.catalog, place.tree)
               USING object, format(':funcid %s ', source), format(':funcid %s ', target);
             UPDATE pg_class c SET relname = c.relname WHERE c.oid = holder; -- makes all sessions read it again
             DELETE FROM pg_depend d WHERE d.classid = place.catalog::regclass AND d.objid = object

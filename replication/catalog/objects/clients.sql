@@ -38,10 +38,6 @@ BEGIN
               FROM quorate.identity i);
 END $$;
 
--- connection_addr is the built-in inet_client_addr, whether or not that has its wrapper.
-CREATE OR REPLACE FUNCTION quorate.connection_addr() RETURNS inet
-LANGUAGE internal STABLE PARALLEL RESTRICTED AS 'inet_client_addr';
-
 -- gateway_client_addr is what the wrapper of inet_client_addr returns in a gateway's session. Every gateway sets quorate.unmutes,
 -- which then exists for the rest of the session. A policy would take null for a client on the server's own machine.
 CREATE OR REPLACE FUNCTION quorate.gateway_client_addr() RETURNS inet
@@ -58,9 +54,7 @@ END $$;
 -- client_addr returns null instead. If the sidecar did not know the address or the key, the connection's own would be the sidecar's.
 CREATE OR REPLACE FUNCTION quorate.client_addr() RETURNS inet
 LANGUAGE plpgsql STABLE PARALLEL RESTRICTED SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    own CONSTANT inet := quorate.connection_addr();
 BEGIN
-    RETURN coalesce(quorate.told_client_addr(),
-        CASE WHEN current_setting('quorate.unmutes', true) IS NULL OR NOT (own <<= '127.0.0.0/8' OR own = inet_server_addr()) THEN own END);
+    RETURN coalesce(quorate.told_client_addr(), CASE WHEN current_setting('quorate.unmutes', true) IS NULL THEN inet_client_addr()
+        ELSE (SELECT a.client_addr FROM pg_stat_get_activity(pg_backend_pid()) a WHERE NOT (a.client_addr <<= '127.0.0.0/8' OR a.client_addr = inet_server_addr())) END);
 END $$;
