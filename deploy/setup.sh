@@ -7,6 +7,7 @@
 # `setup.sh pgbackrest` and `setup.sh pgbouncer` the peers of benchmarks, `setup.sh valgrind`
 # the tool with which `make cost` counts instructions, `setup.sh plpgsql_check` that of test/sqlcheck,
 # `setup.sh pgcopydb` and `setup.sh pglogical` the tools with which tests move a database in,
+# `setup.sh postgis`, `setup.sh pg_partman` and `setup.sh pg_cron` those extensions, with a major version if it is not the newest installed one,
 # `setup.sh logins` the LDAP server, HAProxy and PgBouncer for test/logins,
 # and `setup.sh locales` the locales of the tests' worn servers.
 set -euo pipefail
@@ -182,7 +183,7 @@ fi
 
 # install_module TARGET MODULE [PACKAGE] installs a module for Debian's server. It never upgrades that server, which may be running.
 install_module() {
-	local servers=(/usr/lib/postgresql/*/bin/postgres) major packages plan
+	local servers=(/usr/lib/postgresql/${module_major:-*}/bin/postgres) major packages plan
 	if [ ! -x "${servers[-1]}" ] || ! command -v apt-get >/dev/null; then
 		echo "setup: $1 needs PostgreSQL from Debian's packages, so it is not installed" >&2
 		return
@@ -209,6 +210,11 @@ fi
 
 if [ "${1:-}" = pgcopydb ] && ! { command -v pgcopydb && compgen -G '/usr/lib/postgresql/*/lib/wal2json.so'; } >/dev/null; then
 	install_module pgcopydb wal2json pgcopydb
+fi
+
+declare -A extension_packages=([postgis]=postgis-3 [pg_partman]=partman [pg_cron]=cron)
+if [ -n "${extension_packages[${1:-none}]:-}" ] && ! compgen -G "/usr/share/postgresql/${2:-*}/extension/$1.control" >/dev/null; then
+	module_major=${2:-} install_module "$1" "${extension_packages[$1]}"
 fi
 
 # install_locale compiles a locale into a directory of its own, which the system's locale-gen leaves alone.

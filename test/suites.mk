@@ -92,7 +92,11 @@ GATE_SUITES = $(LONG_SUITES) $(GENERATED_SUITES) \
 	'SHORT=1 VERSIONS=$(call in_turn,16 17 18) AT_ONCE=1 -cluster make step-versions' \
 	'-class=heavy -one=$(TURN) $(PACKAGES)'
 
-long-programs:
+# An installation must not fall between the tests of a queue.
+postgis: setup
+	@test/versions/extensions.sh postgis
+
+long-programs: postgis
 	@deploy/setup.sh plpgsql_check
 	@deploy/setup.sh iproute2
 	@deploy/setup.sh logins
@@ -101,7 +105,7 @@ test-long: versions build long-programs ## the other tests that need no foreign 
 	+@$(call steps,step-long)
 	@echo 'NOT RUN the tests of the class Heavy: make test-release runs these'
 
-test-generated: versions build ## short forms of the explorer, the log's crash test, the storms of elections and random SQL
+test-generated: versions build postgis ## short forms of the explorer, the log's crash test, the storms of elections and random SQL
 	+@$(call steps,step-generated)
 
 test-gate: versions build long-programs ## test-long, test-generated, race, a newer PostgreSQL and a heavy cluster, as one queue
@@ -119,8 +123,8 @@ step-short-tools:
 	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 5m -short ./drivers
 
 # WITHOUT names steps to leave out.
-RELEASE_STEPS := generating many-statements further-statements differential-mutants values newer-values mixed-values parity decoding race-units race-bubbles race-servers release chart tools pools applications clients pgcopydb pglogical upgrades versions many-groups cost speed chaos network packets stalls chaos-mutants
-test-release: versions build ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, applications, PostgreSQL 16 to 19, and upgrades from all released commits
+RELEASE_STEPS := generating many-statements further-statements differential-mutants values newer-values mixed-values parity decoding extensions pgvector race-units race-bubbles race-servers release chart tools pools applications clients pgcopydb pglogical upgrades versions many-groups cost speed chaos network packets stalls chaos-mutants
+test-release: versions build postgis ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, applications, PostgreSQL 16 to 19, and upgrades from all released commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
 	+@$(call steps,-j1 --keep-going $(addprefix step-,$(filter-out $(WITHOUT),$(RELEASE_STEPS))))
@@ -145,6 +149,13 @@ step-parity:
 step-decoding:
 	@$(GO_TEST) -timeout 90m -run '^Test(Decoding|ReusedCatalogRows|Mutants)$$' ./test/decoding -decoding.duration=10m -decoding.reuses-for=5m -decoding.mutants \
 		-decoding.seed=$$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')
+step-extensions:
+	@test/versions/extensions.sh pg_partman pg_cron
+	@$(GO_TEST) -timeout 2h ./test/extensions -extensions.with=pg_partman,pg_cron -extensions.seeds=5 -extensions.mutants \
+		-extensions.seed=$$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')
+step-pgvector:
+	@bin=$$(test/versions/fetch.sh 18 pgvector) && PATH=$$bin:$$PATH QUORATE_POSTGRES_BIN=$$bin $(GO_TEST) -timeout 2h ./test/extensions \
+		-extensions.with=vector -extensions.seeds=3 -extensions.mutants -extensions.seed=$$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')
 # step-speed runs all of test/cluster.
 step-release:
 	@QUORATE_TESTS=heavy,release $(GO_TEST) -timeout 60m -p 1 $(filter-out $(GENERATING) ./test/cluster,$(call naming,Heavy|Release))

@@ -31,7 +31,7 @@ var allowedInCI = map[Reason]bool{
 	NotAsked:       true, // The detail names the target or the flag that runs it.
 	OtherVersion:   true, // The job "versions" has the others.
 	EarlierFailure: true, // The run has failed already.
-	NoThirdParty:   true, // The servers of test/versions/fetch.sh have no pg_cron, PostGIS or pgvector.
+	NoThirdParty:   true, // Only some targets install pg_cron, PostGIS or pgvector, and not for every version.
 	NoServerOption: true, // conda-forge builds PostgreSQL 16 without ICU and lz4.
 	NoKernelOption: true, // No package brings loop devices or the scheduler's autogroups.
 }

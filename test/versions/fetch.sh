@@ -3,13 +3,16 @@
 # major version: Debian's for 15, and conda-forge's for the others. It puts them into a cache, beside
 # what is installed, and upgrades nothing. It asks for the newest release at most once an hour.
 #
+# fetch.sh MAJOR pgvector prints that of the newest one for which conda-forge has pgvector, with that extension.
+#
 # If no release is on offer, it takes the one in /usr/lib/postgresql/MAJOR/bin, or else returns 3.
 # With CI=true it fails instead, so that CI neither skips a version nor tests an older release.
 set -euo pipefail
 
 major=${1:-}
-[[ $major =~ ^[0-9]+$ ]] || {
-	echo "usage: fetch.sh MAJOR" >&2
+extension=${2:-}
+[[ $major =~ ^[0-9]+$ && $extension =~ ^(pgvector)?$ ]] || {
+	echo "usage: fetch.sh MAJOR [pgvector]" >&2
 	exit 2
 }
 installed=/usr/lib/postgresql/$major/bin
@@ -90,6 +93,18 @@ from_conda() {
 	touch "$dir/complete"
 }
 
+# with_extension sets bin to the programs of an environment of their own, because the extension may need an older release.
+with_extension() {
+	local dir=$cache/conda-postgresql-$major-$extension
+	bin=$dir/bin
+	[ ! -e "$dir/complete" ] || return 0
+	command -v micromamba >/dev/null || fail "micromamba (https://mamba.readthedocs.io), which would install $extension, is not on the PATH"
+	rm -rf "$dir"
+	micromamba create --yes --quiet --prefix "$dir" --override-channels --channel conda-forge "postgresql=$major" "$extension" >&2 ||
+		fail "micromamba could not install it with $extension from conda-forge"
+	touch "$dir/complete"
+}
+
 # As root the servers run as user postgres, who cannot enter root's home.
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/quorate
 [ "$(id -u)" -ne 0 ] || cache=/var/cache/quorate
@@ -98,6 +113,12 @@ mkdir -p "$cache"
 # One fetch at a time: the programs know their directory, so it cannot be moved into place.
 exec 9>"$cache/postgresql-$major.lock"
 flock -w 1800 9 || fail "another fetch has not ended within half an hour"
+
+if [ -n "$extension" ]; then
+	with_extension
+	echo "$bin"
+	exit
+fi
 
 newest=$cache/postgresql-$major.newest
 if [ -n "$(find "$newest" -mmin -60 2>/dev/null)" ] && has_programs "$(cat "$newest")"; then
