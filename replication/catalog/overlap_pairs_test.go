@@ -259,6 +259,9 @@ func (o *overlapping) reset(t *testing.T) {
 	for _, conn := range []*pgx.Conn{o.own, o.replayer} {
 		postgrestest.Exec(t, conn, "SET LOCAL quorate.bookkeeping = on; SET LOCAL client_min_messages = warning; "+overlapObjects)
 	}
+	// The log has no facts of these objects, and every command would wait for the one that sends them.
+	postgrestest.Exec(t, o.own, `SELECT quorate.send_revised_facts(ARRAY(SELECT object FROM quorate.sent_fact UNION SELECT oid FROM pg_class WHERE oid >= 16384));
+		UPDATE quorate.fact_term SET term = (SELECT concat_ws(' ', counter, replica, horizon) FROM quorate.opening)`)
 }
 
 // overlapCatalogs describes the objects of all schemas that the tests use, with their dependencies.
