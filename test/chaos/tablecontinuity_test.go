@@ -14,7 +14,7 @@ var mutantsOfContinuity = []mutant{
 		name:   "LISTEN does not wait",
 		breaks: "LISTEN returns before the leaders send the channel",
 		edits: []edit{
-			{"sidecar/gateway/notify/listener.go", "\t\tcase s.version < l.version:\n", "\t\tcase !ON && s.version < l.version:\n"},
+			{"sidecar/gateway/notify/listener.go", "l.needs(region) && s.version < l.version {", "l.needs(region) && !ON && s.version < l.version {"},
 		},
 		tests: []string{"sidecar/gateway TestListen"},
 	},

@@ -77,7 +77,7 @@ var mutantsOfDifferences = []mutant{
 	{
 		name:   "every start is an upgrade",
 		breaks: "a sidecar that starts installs its SQL again, and needs locks that a waiting COMMIT may hold",
-		edits:  []edit{{"replication/catalog/install.go", "\tif have == want && listening == triggers", "\tif !ON && have == want && listening == triggers"}},
+		edits:  []edit{{"replication/catalog/install.go", "\tif have == want && listening == len(eventTriggers)", "\tif !ON && have == want && listening == len(eventTriggers)"}},
 		tests:  []string{"replication/catalog TestSecondInstallOnlyReads"},
 	},
 	{

@@ -47,7 +47,7 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "a failover is a serialization failure",
 		breaks: "a program that has no rule for 40001 takes a lost connection for an error of its own",
-		edits:  []edit{{"sidecar/gateway/choice.go", "if r.keep != config.KeepAlways &&", "if !ON && r.keep != config.KeepAlways &&"}},
+		edits:  []edit{{"sidecar/gateway/choice.go", "if r.keep != config.KeepAlways {\n\t\treturn refusal.New(", "if !ON && r.keep != config.KeepAlways {\n\t\treturn refusal.New("}},
 		tests:  []string{"sidecar/gateway TestFailoverLooksLikeCrash"},
 	},
 	{
@@ -55,12 +55,6 @@ var mutantsOfKeptSessions = []mutant{
 		breaks: "a client whose session has ended cannot ask quorate.outcome",
 		edits:  []edit{{"sidecar/gateway/choice.go", "\tbecause := fmt.", "\tif ON {\n\t\tr.transaction = \"\"\n\t}\n\tbecause := fmt."}},
 		tests:  []string{"sidecar/gateway TestFailoverLooksLikeCrash"},
-	},
-	{
-		name:   "a lost transaction ends every session with 40001",
-		breaks: "a program takes a failover for a conflict of its own transaction",
-		edits:  []edit{{"sidecar/gateway/choice.go", "if r.keep != config.KeepAlways {\n\t\treturn refusal.New(", "if !ON && r.keep != config.KeepAlways {\n\t\treturn refusal.New("}},
-		tests:  []string{"sidecar/gateway TestFailoverErrorIsChosen"},
 	},
 	{
 		name:   "lost ids return after the crash of a backend",

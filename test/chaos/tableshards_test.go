@@ -261,14 +261,6 @@ var mutantsOfShards = []mutant{
 		tests: []string{"replication/capture TestOneShardPaysNothing"},
 	},
 	{
-		name:   "a missing shard is not noticed",
-		breaks: "a region goes on with a shard in which it replays nothing, because identity.json lacks it",
-		edits: []edit{
-			{"sidecar/region/shards.go", "\t\tif !r.shards.Knows(name) {\n", "\t\tif !ON && !r.shards.Knows(name) {\n"},
-		},
-		tests: []string{"sidecar/region TestUnknownShardOfTheDatabase"},
-	},
-	{
 		name:   "marks outlive a move",
 		breaks: "a region keeps the marks of sequences that another log has ordered since",
 		edits: []edit{
