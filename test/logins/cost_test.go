@@ -102,6 +102,7 @@ func TestCostOfOtherMethods(t *testing.T) {
 	s.createRoles()
 	s.install(func(r *region, file settings) {
 		file.set("listen", "postgres", fmt.Sprintf("[::]:%d", r.gatewayPort(true)))
+		file.set("listen", "postgres_read", fmt.Sprintf("[::]:%d", r.gatewayPort(false)))
 	})
 	s.writeFiles(r, steadyRules)
 	s.writeFiles(r, rules{"pg_hba.conf": steadyRules["pg_hba.conf"] + "host all alice all scram-sha-256\n"})

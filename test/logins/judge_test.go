@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"quorate/replication/globals"
 	"quorate/test/skip"
 )
 
@@ -353,6 +354,9 @@ type mover struct {
 // client. It must go on if that server admits the client in the same way, because then the gateway has all that it needs.
 func (j *judge) move(movers []mover) {
 	to := j.regions[j.leader.number%len(j.regions)]
+	// A region that became a follower beside an unloaded edit keeps its sessions read-only by a setting for all roles.
+	// Its next promotion ends them, whatever their method.
+	endsAll := j.administer(to, "SELECT count(*) FROM pg_db_role_setting WHERE setrole = 0 AND setdatabase = 0 AND '"+globals.ReadOnlyOverride+"on' = ANY (setconfig)") != "0"
 	j.transfer(j.leader, to)
 	j.leader = to
 	for _, m := range movers {
@@ -369,6 +373,8 @@ func (j *judge) move(movers []mover) {
 			disagree("moved a client to a session that is not its own")
 		case err == nil:
 			j.tally["moved"]++
+		case endsAll:
+			j.tally["ended by a promotion after an unloaded edit"]++
 		case !direct.admitted || direct.method != m.direct.method || !m.isSupported(direct) || j.checkHasNamed(to, m.login, direct):
 			j.tally["ended at a transfer"]++
 		default:

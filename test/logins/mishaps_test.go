@@ -44,8 +44,8 @@ func (j *judge) replaceCAs(d dice) {
 		j.writePKI(j.ca.usualCAs, j.ca.usualLists)
 	}()
 	var former *pki
-	for range 3 {
-		former = j.ca.drawPKI(d)
+	for _, ofRoot := range [][]oddity{{ofPartner}, nil, nil} {
+		former = j.ca.drawPKI(d, ofRoot...)
 		j.pkis = []*pki{former}
 		j.writePKI(former.caFile, former.lists)
 		j.loadEverywhere(steadyRules)

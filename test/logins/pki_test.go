@@ -76,7 +76,11 @@ type oddity struct {
 	apply func(*x509.Certificate)
 }
 
-func (a *authority) drawPKI(d dice) *pki {
+// ofPartner confines a CA to names that most clients do not have. Go's verifier passes over such a constraint.
+var ofPartner = oddity{`permits O="Partner", critical false`, constrain(false, permitted, organization("Partner"))}
+
+// drawPKI draws the oddities of the first root too, unless they are given.
+func (a *authority) drawPKI(d dice, ofRoot ...oddity) *pki {
 	p := &pki{authority: a}
 	for i := range 2 + d.IntN(4) {
 		ca := &member{inFile: true}
@@ -89,7 +93,9 @@ func (a *authority) drawPKI(d dice) *pki {
 		if ca.inFile { // the check can name only these
 			oddities = append(oddities, oddity{"constraints on UPNs", constrain(true, permitted, principalName)})
 		}
-		if d.chance(35) {
+		if i == 0 && len(ofRoot) > 0 {
+			p.make(d, ca, template, ofRoot...)
+		} else if d.chance(35) {
 			p.make(d, ca, template, pick(d, constraintsOfCAs(d)...))
 		} else if d.chance(25) {
 			p.make(d, ca, template, pick(d, oddities...))
