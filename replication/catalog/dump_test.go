@@ -108,6 +108,7 @@ func TestRestoreOfAnotherClustersState(t *testing.T) {
 	if err := catalog.PublishApplied(ctx(t), other, "main", 4000); err != nil {
 		t.Fatal(err)
 	}
+	postgrestest.Exec(t, other, "SELECT quorate.show_to_dumps()") // as in release 0.4
 	dump := run(t, s, nil, "pg_dump", "-n", "quorate", s.DSN("other"))
 	own, client := leader(t, s, "app")
 	if err := catalog.PublishApplied(ctx(t), own, "main", 5); err != nil {

@@ -48,6 +48,7 @@ func TestGlobalsOfTheServer(t *testing.T) {
 	)
 
 	t.Run("the follower gets what was set", func(t *testing.T) {
+		replicate(t)
 		postgrestest.Exec(t, follower, "ALTER ROLE clerk IN DATABASE only_here SET work_mem = '7MB'")
 		replicate(t, "ALTER DATABASE app CONNECTION LIMIT 50", "ALTER ROLE clerk IN DATABASE postgres SET work_mem = '5MB'", "GRANT pg_read_all_data TO pg_monitor")
 		expect(t, limit, "50")

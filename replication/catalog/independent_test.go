@@ -27,7 +27,6 @@ func TestIndependentWork(t *testing.T) {
 	t.Run("clear refusals", o.clearRefusals)
 	t.Run("read-only afterwards", o.readOnlyAfterwards)
 	t.Run("tablespace of a parent", o.tablespaceOfParent)
-	// From this level on, the first command after a reset would send the facts of its publication, and others wait for that.
 	t.Run("beside a publication", o.besidePublication)
 	t.Run("partition jobs", o.partitionJobs)
 	t.Run("locked partition", o.lockedPartition)
