@@ -325,7 +325,7 @@ func TestShortCutOfFence(t *testing.T) {
 		t.Errorf("the first write after an upgrade has looked into %q", got)
 	}
 	postgrestest.Exec(t, client, "COMMIT")
-	postgrestest.Exec(t, own, "SET quorate.bookkeeping = on", "SELECT quorate.show_to_dumps()", "DROP SCHEMA quorate CASCADE")
+	postgrestest.Exec(t, own, "SET quorate.bookkeeping = on", "SET allow_system_table_mods = on", "SELECT quorate.show_to_dumps()", "DROP SCHEMA quorate CASCADE")
 	postgrestest.Exec(t, client, "INSERT INTO t VALUES (5)")
 }
 

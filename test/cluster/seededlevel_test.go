@@ -42,7 +42,7 @@ func TestCopyBringsItsLevel(t *testing.T) {
 	})
 	c.Do("heal", func(ctx context.Context) error { return c.Heal(ctx) })
 
-	c.Exec(leader, "UPDATE prices SET price = price")
-	c.awaitAnswer(t, seeded, "SELECT concat_ws(' ', level, total) FROM quorate.level, prices", fmt.Sprint(catalog.LevelMax, " 3.7000"))
+	c.Exec(leader, "UPDATE prices SET id = 2") // which leaves the leader's total as it was rounded
+	c.awaitAnswer(t, seeded, "SELECT concat_ws(' ', level, id, total) FROM quorate.level, prices", fmt.Sprint(catalog.LevelMax, " 2 3.7000"))
 	c.AwaitEqual()
 }
