@@ -65,8 +65,6 @@ func TestDumpRestoresIntoAPlainServer(t *testing.T) {
 				postgrestest.Exec(t, plain, "INSERT INTO t (w) VALUES ('d')")
 				return
 			}
-			// One statement removes what is left of Quorate.
-			postgrestest.Exec(t, plain, "DROP SCHEMA quorate_fence CASCADE")
 			if n := query[int](t, plain, "SELECT count(*)::int FROM pg_trigger") + query[int](t, plain, "SELECT count(*)::int FROM pg_event_trigger"); n != 0 {
 				t.Errorf("%d triggers are left", n)
 			}

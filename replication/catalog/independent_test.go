@@ -138,6 +138,7 @@ func (o *overlapping) narrowPairs(t *testing.T) {
 		{overlap{first: "SET LOCAL ROLE heir; CREATE TABLE n ()", second: "REVOKE USAGE ON SCHEMA b FROM reader, granter"}, 1},
 		{overlap{setup: "REVOKE ALL ON SCHEMA b FROM granter", first: "SET LOCAL ROLE heir; CREATE TABLE n ()", second: "GRANT ALL ON SCHEMA b TO granter"}, 1},
 	} {
+		tc.setup = "DROP PUBLICATION pub; " + tc.setup // beside one, commands that change a table's facts take turns
 		if committed := o.try(t, tc.overlap); committed != tc.commit {
 			t.Errorf("%+v: %d of them committed", tc, committed)
 		}

@@ -579,9 +579,8 @@ func TestBuildIsOvertaken(t *testing.T) {
 // until its index has become valid without a command in the log.
 func TestBuildLeavesGlobalsAtRest(t *testing.T) {
 	x := newSite(t)
-	if err := catalog.SetLostFeatures(t.Context(), x.source, map[string]string{"table_changes": "the test says so"}); err != nil {
-		t.Fatal(err)
-	}
+	// The lost feature itself would refuse the commands that lead here.
+	postgrestest.Exec(t, x.source, "SET LOCAL quorate.bookkeeping = on; CREATE OR REPLACE FUNCTION quorate.sends_unfinished() RETURNS boolean LANGUAGE sql AS 'SELECT false'")
 	want := func(changed bool, when string) {
 		t.Helper()
 		if got, err := catalog.GlobalsChanged(t.Context(), x.source); err != nil || got != changed {

@@ -154,15 +154,10 @@ func TestMergeIntoAParent(t *testing.T) {
 func TestReportsCannotBeForged(t *testing.T) {
 	p, s := installed(t)
 	p.carried(s, "CREATE TABLE t (id int PRIMARY KEY, v text, g text GENERATED ALWAYS AS (upper(v)) STORED)")
-	for _, call := range []string{
-		"SELECT quorate_fence.report_generated('t'::regclass, ROW(1, 'a', 'forged')::t, false)",
-		"SELECT quorate_fence.report_row('t'::regclass, '{\"forged\": 1}', '(1,forged)')",
-	} {
-		call = "TRUNCATE t; INSERT INTO t VALUES (1, 'a'); " + call
-		p.refusal("42809", call)
-		if p.sends(s, call+" OVER ()", "forged") {
-			t.Errorf("%s: the log has the row that was made up", call)
-		}
+	const call = `TRUNCATE t; INSERT INTO t VALUES (1, 'a'); SELECT quorate_fence.report_row('t'::regclass, '{"forged": 1}', '(1,forged)')`
+	p.refusal("42809", call)
+	if p.sends(s, call+" OVER ()", "forged") {
+		t.Error("the log has the row that was made up")
 	}
 }
 

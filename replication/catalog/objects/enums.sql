@@ -9,8 +9,8 @@ DECLARE
     context text;
 BEGIN
     GET DIAGNOSTICS context = PG_CONTEXT;
-    IF context ~ ' quorate\.(renumber|release_labels)\(' OR quorate.is_bookkeeping() OR to_regnamespace('quorate_probe') IS NOT NULL THEN
-        RETURN NULL; -- a probe of package internals is rolled back
+    IF context ~ ' quorate\.(renumber|release_labels)\(' OR quorate.is_bookkeeping() THEN
+        RETURN NULL;
     END IF;
     RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('cannot replicate %s on catalog pg_enum', TG_OP),
         HINT = 'Use ALTER TYPE to add or rename a label. To remove one, create a type without it, change the columns to that type, and drop the old type.';

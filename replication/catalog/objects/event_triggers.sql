@@ -280,7 +280,7 @@ CREATE EVENT TRIGGER "!quorate_table_rewrite_guess" ON table_rewrite WHEN TAG IN
 CREATE EVENT TRIGGER "!quorate_ddl_end" ON ddl_command_end EXECUTE FUNCTION quorate_fence.ddl_end();
 CREATE EVENT TRIGGER "!quorate_ddl_end_capture" ON ddl_command_end EXECUTE FUNCTION quorate_fence.ddl_end_capture();
 -- This one fires after the application's, because pg_event_trigger_ddl_commands() omits a type whose OID has changed.
-CREATE EVENT TRIGGER "~quorate_number_types" ON ddl_command_end WHEN TAG IN ('CREATE TYPE', 'CREATE DOMAIN', 'ALTER TYPE') EXECUTE FUNCTION pg_catalog.quorate_number_types();
+CREATE EVENT TRIGGER "~quorate_number_types" ON ddl_command_end WHEN TAG IN ('CREATE TYPE', 'CREATE DOMAIN', 'ALTER TYPE') EXECUTE FUNCTION quorate_number_types();
 
 DO $$
 DECLARE

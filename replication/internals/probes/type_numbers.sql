@@ -1,4 +1,5 @@
 -- A type that was just defined can be given another OID, and so can a new label of an enum.
+SET LOCAL quorate.bookkeeping = on; -- a replicated database refuses other writes to pg_enum
 CREATE SCHEMA quorate_probe;
 CREATE TEMP TABLE renumbered (was oid);
 -- The statement is that of quorate.renumber.

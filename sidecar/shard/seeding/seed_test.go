@@ -16,4 +16,8 @@ func TestRankSources(t *testing.T) {
 	if got, want := rankSources(answers), []string{"leader", "near", "far"}; !slices.Equal(got, want) {
 		t.Errorf("while the regions differ: got %v, want %v", got, want)
 	}
+	answers[0].LogLevel = 1
+	if got, want := rankSources(answers), []string{"leader", "far"}; !slices.Equal(got, want) {
+		t.Errorf("beside a follower at level 1: got %v, want %v", got, want)
+	}
 }
