@@ -14,6 +14,7 @@ var (
 	NotJoined         = define("not_joined", Fault, inTable)
 	LogDamaged        = define("log_damaged", Fault, "#the-log-is-damaged")
 	Recovery          = define("recovery", Fault, "#the-state-of-the-cluster")
+	LeaseDiffers      = define("lease_differs", Fault, inTable) // like Unclassified, a released code that no sidecar reports now
 	OutOfService      = define("out_of_service", Fault, "#postgresql-is-down")
 	ServerDiskFull    = define("server_disk_full", Fault, "#postgresql-is-down")
 	SetUpBlocked      = define("setup_blocked", Fault, inTable)
@@ -75,7 +76,6 @@ var (
 	FollowersBehind        = define("followers_behind", Note, "#a-failover-would-be-slow")
 	Membership             = define("membership_pending", Note, inTable)
 	Unclassified           = define("unclassified", Note, inTable)
-	LeaseDiffers           = define("lease_differs", Fault, inTable) // like Unclassified, a released code that no sidecar reports now
 )
 
 // inTable is the section of a kind whose row in the runbook's table has the whole remedy, or links to a guide.

@@ -51,6 +51,7 @@ var podCommands = []podCommand{
 	inPod(`sudoedit /etc/quorate/region\.yaml`, upgradeRelease+" # after you have corrected the values"),
 	inPod(`correct postgres\.dsn in \S+, then run systemctl restart quorate`, serverLog+" --tail 50 # pg_hba.conf must trust the role postgres at 127.0.0.1"),
 	inPod(`systemctl disable --now quorate(?: && sudo .*| postgresql)`, "helm uninstall quorate"),
+	inPod(`systemctl stop quorate # .*`, "kubectl scale statefulset quorate --replicas=0 # in that region, before you upgrade it"),
 	inPod(`systemctl stop quorate; mv .*`, "kubectl delete pvc log-{pod} --wait=false; kubectl delete pod {pod} # this deletes data_dir and the log"),
 	inPod(`systemctl status postgresql; top`, "kubectl top pod {pod} --containers"),
 	inPod(`systemctl status postgresql; systemctl start postgresql.*`, describePod+"; "+serverLog+" --tail 50"),
