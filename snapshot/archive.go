@@ -62,9 +62,9 @@ func (l *loader) schemaSettings(ctx context.Context, conn *pgx.Conn) (map[string
 	return settings, nil
 }
 
-// copySchema writes the source's archive of the schema.
-func (l *loader) copySchema(ctx context.Context, w io.Writer) error {
-	r, err := l.fetch(ctx, 0)
+// copyPart writes a part of the source's image.
+func (l *loader) copyPart(ctx context.Context, part uint32, w io.Writer) error {
+	r, err := l.fetch(ctx, part)
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (l *loader) saveArchive(ctx context.Context, a *archive) error {
 	if err != nil {
 		return err
 	}
-	err = l.writeSchema(ctx, f)
+	err = l.writePart(ctx, 0, f)
 	if err2 := f.Close(); err == nil {
 		err = err2
 	}

@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"testing"
@@ -78,6 +79,8 @@ func TestValuesWhoseInputReadsATableOfAnExtension(t *testing.T) {
 	postgrestest.Exec(t, client, "CREATE EXTENSION postgis", "CREATE EXTENSION postgis_topology",
 		"INSERT INTO spatial_ref_sys SELECT 990000, 'own', 1, srtext, proj4text FROM spatial_ref_sys WHERE srid = 4269",
 		"CREATE TABLE places (nad83 geography(Point, 4269), own geography)", "INSERT INTO places VALUES ('SRID=4269;POINT(-100 40)', 'SRID=990000;POINT(1 2)')",
+		"CREATE TABLE typed (own geography(Point, 990000) DEFAULT 'SRID=990000;POINT(3 4)')",
+		"CREATE INDEX ON places ((1)) WHERE ST_DWithin(own, 'SRID=990000;POINT(1 1)'::geography, 5)",
 		"CREATE TABLE member AS TABLE places", "ALTER EXTENSION postgis_topology ADD TABLE member")
 	dest := newWritable(t, dst, "d")
 	cfg := loadConfig(t, serve(t, &exporter{connString: src.DSN(db)}, 0), dst.DSN(dest))
@@ -88,4 +91,10 @@ func TestValuesWhoseInputReadsATableOfAnExtension(t *testing.T) {
 	want, got := hashes(t, client), hashes(t, postgrestest.Connect(t, dst, dest))
 	got["public.geography_columns"] = want["public.geography_columns"] // this view shows the name of the database
 	compare(t, want, got)
+
+	cfg = loadConfig(t, serve(t, &exporter{connString: src.DSN(db)}, 0), dst.DSN(newWritable(t, dst, "try")))
+	cfg.Create = func(context.Context, Manifest) error { return nil }
+	if err := TrySchema(t.Context(), src.DSN(db), cfg); err != nil {
+		t.Errorf("the trial of the schema: %v", err)
+	}
 }

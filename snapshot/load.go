@@ -212,7 +212,7 @@ type loader struct {
 	journal *journal        // nil unless the load can be resumed
 	omitted map[string]bool // tables, by quoted name
 
-	writeSchema func(context.Context, io.Writer) error // writes the archive of the schema
+	writePart func(context.Context, uint32, io.Writer) error // part 0 is the archive of the schema
 
 	database string // the name of a further database
 	release  func() // releases the image, which is complete
@@ -232,7 +232,7 @@ type tally struct {
 
 func newLoader(cfg *LoadConfig, client snapshotpb.SnapshotClient, m *snapshotpb.Manifest, t *tally) *loader {
 	l := &loader{cfg: cfg, client: client, m: m, rows: make([]atomic.Uint64, len(m.Tables)), tally: t}
-	l.writeSchema = l.copySchema
+	l.writePart = l.copyPart
 	return l
 }
 
@@ -365,6 +365,9 @@ func (l *loader) schema(ctx context.Context, conn *pgx.Conn, judge *judgement) e
 		return err
 	}
 	if err := l.makeExtensions(ctx); err != nil {
+		return err
+	}
+	if err := l.lendReferenceSystems(ctx); err != nil {
 		return err
 	}
 	late, err := l.findLateMembers(ctx, conn)

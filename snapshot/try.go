@@ -24,7 +24,10 @@ func TrySchema(ctx context.Context, source string, cfg LoadConfig) error {
 		return err
 	}
 	img.manifest.Globals = nil
-	l := &loader{cfg: &cfg, m: img.manifest, tally: &tally{}, writeSchema: func(ctx context.Context, w io.Writer) error { return s.writeSchema(ctx, img, w) }}
+	l := &loader{cfg: &cfg, m: img.manifest, tally: &tally{}, writePart: func(ctx context.Context, part uint32, w io.Writer) error {
+		_, err := s.writePart(ctx, img, part, w)
+		return err
+	}}
 	if err := cfg.Create(ctx, Manifest{Database: databaseOf(l.m)}); err != nil {
 		return err
 	}

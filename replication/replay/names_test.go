@@ -1,7 +1,6 @@
 package replay
 
 import (
-	"errors"
 	"testing"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
@@ -38,9 +37,10 @@ func TestFunctionsFindNames(t *testing.T) {
 	p.do(`CREATE SCHEMA own AUTHORIZATION mallory_`+p.sourceDB, `SET ROLE mallory_`+p.sourceDB,
 		`CREATE FUNCTION own.later(text) RETURNS text LANGUAGE sql AS 'SELECT $1'`, `RESET ROLE`, `SET search_path = public, own`,
 		`CREATE FUNCTION calls(t text) RETURNS text LANGUAGE sql IMMUTABLE AS 'SELECT later(t)'`, `CREATE TABLE bait (id text PRIMARY KEY, made text GENERATED ALWAYS AS (calls(id)) STORED)`, `INSERT INTO bait VALUES ('x')`)
-	var conflict *ConflictError
-	if err := s.Apply(t.Context(), p.transactions()); !errors.As(err, &conflict) || !isCode(conflict.Err, "42883") {
-		t.Errorf("error is %v", err)
+	p.apply(s, p.transactions())
+	defer postgrestest.Exec(t, p.target, `SET LOCAL quorate.bookkeeping = on; DROP OWNED BY mallory_`+p.sourceDB)
+	if s.Stats().Retries == 0 {
+		t.Error("replay has found the function, and needed no value of the leader's")
 	}
 	p.do(`RESET search_path`)
 }

@@ -67,7 +67,8 @@ var snapshotPairs = []snapshotPair{
 	{"ALTER POLICY recent ON t USING (day > '2001-01-01')", "ALTER POLICY recent ON t USING (day > 'today')", false},
 	{"REFRESH MATERIALIZED VIEW unfilled", "REFRESH MATERIALIZED VIEW unfilled", false},
 	{"CREATE TYPE mood AS ENUM ('up')", "CREATE TABLE made AS SELECT 1 AS id, 'up'::mood AS m", false},
-	{"ALTER TABLE t ADD newer int", "ALTER TABLE t ADD plain int", false},
+	{"ALTER TABLE loose ADD newer int", "ALTER TABLE loose ADD plain int", false},
+	{"ALTER TABLE t ADD newer int", "ALTER TABLE t ADD plain int", true}, // the report of its generated column names the columns
 	{"ALTER TABLE t SET UNLOGGED; INSERT INTO t VALUES (3, 3)", "ALTER TABLE t SET LOGGED", false},
 	{"GRANT SELECT ON t TO PUBLIC; INSERT INTO t VALUES (3, 3)", addRandom, false},
 	{"ALTER TABLE loose ADD newer int; CREATE TABLE elsewhere AS SELECT 1 AS id", addRandom, false},

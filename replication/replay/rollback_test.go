@@ -28,6 +28,7 @@ func TestBatchEndsInItsCommit(t *testing.T) {
 	}
 	s.Close()
 	one[bool](t, p.target, "SELECT pg_terminate_backend($1, 60000)", int32(pid)) // waits until the session is gone
+	postgrestest.Exec(t, p.target, "SET quorate.sidecar = on")
 	if moved, err := originProgress(t.Context(), p.target, p.origin, false); err != nil || moved != last {
 		t.Fatalf("the origin is at slot %d, %v; want %d, or this test does not meet its hazard", moved, err, last)
 	}

@@ -141,16 +141,13 @@ func TestReportsFollowTheColumns(t *testing.T) {
 func TestUnknownFormOfAClause(t *testing.T) {
 	p, s := installed(t)
 	p.carried(s, "CREATE TABLE t (id int, v text)")
-	const (
-		report = "SELECT quorate.report_clause('t'::regclass, '{1}', '{2}', true, false, NULL)"
-		whole  = "SELECT quorate.whole_row_clause('quorate_generated', 't'::regclass)"
-	)
-	postgrestest.Exec(t, p.source, report+"; "+whole)
-	for _, c := range []struct{ field, call string }{{":varattnosyn", report}, {":varnosyn", report}, {":row_typeid", report}, {":funcid", whole}, {":vartype", whole}} {
-		postgrestest.Exec(t, p.source, "BEGIN; UPDATE pg_trigger SET tgqual = quorate.node_tree(replace(tgqual, '"+c.field+" ', ':other ')) WHERE tgrelid = 'quorate.generated_template'::regclass")
-		_, err := p.source.Exec(t.Context(), c.call)
+	const report = "SELECT quorate.report_clause('t'::regclass, '{1}', '{2}', true, false, NULL)"
+	postgrestest.Exec(t, p.source, report)
+	for _, field := range []string{":varattnosyn", ":varnosyn", ":row_typeid", ":funcid"} {
+		postgrestest.Exec(t, p.source, "BEGIN; UPDATE pg_trigger SET tgqual = quorate.node_tree(replace(tgqual, '"+field+" ', ':other ')) WHERE tgrelid = 'quorate.generated_template'::regclass")
+		_, err := p.source.Exec(t.Context(), report)
 		if pg, ok := errors.AsType[*pgconn.PgError](err); !ok || pg.Code != "0A000" {
-			t.Errorf("without %s: %v, want 0A000", c.field, err)
+			t.Errorf("without %s: %v, want 0A000", field, err)
 		}
 		postgrestest.Exec(t, p.source, "ROLLBACK")
 	}

@@ -54,7 +54,9 @@ func TestIndexBeyondTheBoundOfMemory(t *testing.T) {
 	if out, err := c.Restore(into, "--latest", "--index-memory-max=99MiB"); err == nil || !strings.Contains(out, "raise --index-memory-max") {
 		t.Fatalf("the restore with too low a bound: got %v, want an error that names the flag:\n%s", err, out)
 	}
-	if _, err := c.Restore(into, "--latest"); err != nil {
+	if out, err := c.Restore(into, "--latest"); strings.Contains(out, "is left out") {
+		t.Errorf("the restore misses something that the application never had:\n%s", out)
+	} else if err != nil {
 		t.Error(err)
 	}
 }

@@ -224,7 +224,7 @@ func raiseSequences(ctx context.Context, conn *pgx.Conn, marks []entry.Mark) err
 	return sequence.Raise(ctx, conn, due)
 }
 
-// dependents returns the application's objects that go when schema quorate is dropped.
+// dependents returns the application's objects that go when schema quorate is dropped. The wrappers of built-in functions have low OIDs.
 func dependents(ctx context.Context, conn *pgx.Conn) ([]string, error) {
 	rows, _ := conn.Query(ctx, `WITH ours (class, oid) AS (
 			SELECT 'pg_proc'::regclass, oid FROM pg_proc WHERE pronamespace = 'quorate'::regnamespace UNION ALL
@@ -232,7 +232,7 @@ func dependents(ctx context.Context, conn *pgx.Conn) ([]string, error) {
 			SELECT 'pg_type'::regclass, oid FROM pg_type WHERE typnamespace = 'quorate'::regnamespace)
 		SELECT DISTINCT pg_describe_object(d.classid, d.objid, d.objsubid) FROM pg_depend d JOIN ours ON (d.refclassid, d.refobjid) = (ours.class, ours.oid),
 		       pg_identify_object(d.classid, d.objid, d.objsubid) o
-		 WHERE d.deptype = 'n' AND o.identity !~ '(^| )(quorate|quorate_fence)[.]|^"?[!~]?quorate_' ORDER BY 1`)
+		 WHERE d.deptype = 'n' AND d.objid >= 16384 AND o.identity !~ '(^| )(quorate|quorate_fence)[.]|^"?[!~]?quorate_' ORDER BY 1`)
 	objects, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	if err != nil {
 		return nil, fmt.Errorf("list what depends on schema quorate: %w", err)
