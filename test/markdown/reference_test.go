@@ -76,7 +76,7 @@ func TestSQLPage(t *testing.T) {
 		_, section, _ := strings.Cut(text, "\n### "+view+"\n")
 		section, _, _ = strings.Cut(section, "\n#")
 		described := captures(t, "`(\\w+)`", strings.Join(captures(t, `(?m)^\| ([^|]+) \|`, section), " "))
-		selected := captures(t, `(?s)VIEW `+regexp.QuoteMeta(view)+`(?: WITH \(\w+\))? AS\s+SELECT (.*?)\sFROM `, objects)[0]
+		selected := captures(t, `(?s)VIEW `+regexp.QuoteMeta(view)+`(?: WITH \(\w+\))? AS\s+SELECT (.*?)\sFROM `, strings.ReplaceAll(objects, "IS NOT DISTINCT FROM", "="))[0]
 		if columns := captures(t, `(\w+)"?\s*(?:,|$)`, selected); !slices.Equal(described, columns) {
 			t.Errorf("%s gives %s the columns %v, but it has %v", page, view, described, columns)
 		}
