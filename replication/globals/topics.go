@@ -148,7 +148,7 @@ func (p *planner) systemDatabase(have, want SystemDatabase) {
 		return // this changes the privileges too, so they are compared afterwards
 	}
 	if want.Name == "postgres" {
-		want.Closed = false
+		want.Closed = want.Closed && have.Closed
 	}
 	if p.keepsSidecarOut(want.ConnectionLimit) && want.ConnectionLimit != have.ConnectionLimit {
 		p.refuseLimit("connection limit of "+want.Name, want.ConnectionLimit)

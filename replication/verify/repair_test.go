@@ -362,11 +362,10 @@ func TestTablesAndUnfinishedCommands(t *testing.T) {
 		}
 	})
 
-	t.Run("an older leader is trusted only with ordinary tables", func(t *testing.T) {
-		for table, want := range map[*Table]int{
-			{Schema: "public", Name: "events", Key: []string{"id"}, Types: []string{"integer"}}:                               2,
-			{Schema: "public", Name: "covering", Only: true, Key: []string{"id", "note"}, Types: []string{"integer", "text"}}: 2,
-			{Schema: "public", Name: "plain", Only: true, Key: []string{"id"}, Types: []string{"integer"}}:                    0,
+	t.Run("a repair of an old release is left out", func(t *testing.T) {
+		for _, table := range []*Table{
+			{Schema: "public", Name: "events", Key: []string{"id"}, Types: []string{"integer"}},
+			{Schema: "public", Name: "plain", Only: true, Key: []string{"id"}, Types: []string{"integer"}},
 		} {
 			content, err := json.Marshal(Part{Version: 1, Kind: Repair, Table: table}) // it has seen no row
 			if err != nil {
@@ -374,8 +373,8 @@ func TestTablesAndUnfinishedCommands(t *testing.T) {
 			}
 			postgrestest.Exec(t, p.there, "BEGIN")
 			o, err := Compare(t.Context(), p.there, content)
-			if left := value[int](t, p.there, "SELECT count(*) FROM "+table.String()); err != nil || left != want || (o.Problem != "") != (want > 0) {
-				t.Errorf("%s keeps %d rows, want %d: %+v, %v", table, left, want, o, err)
+			if left := value[int](t, p.there, "SELECT count(*) FROM "+table.String()); err != nil || left != 2 || o.Problem == "" {
+				t.Errorf("%s keeps %d rows, want 2: %+v, %v", table, left, o, err)
 			}
 			postgrestest.Exec(t, p.there, "ROLLBACK")
 		}

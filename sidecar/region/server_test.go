@@ -44,7 +44,7 @@ func enterAs(t *testing.T, dsn string) error {
 // newRegion returns a region whose shards have no groups.
 func newRegion(cfg *config.Config) *Region {
 	cfg.StallTimeout = config.Default().StallTimeout
-	return New(Config{Shards: shard.Config{Region: cfg, Name: "main", Logger: slog.New(slog.DiscardHandler)}})
+	return New(Config{Shards: shard.Config{Region: cfg, Others: cluster.NewRegions(cfg, nil), Name: "main", Logger: slog.New(slog.DiscardHandler)}})
 }
 
 // withShard returns a region that proposes in main, and has a shard eu with a log of its own.
