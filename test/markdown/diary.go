@@ -15,7 +15,8 @@ var (
 
 // tellsHistory reports whether a file may speak of the project's past. The manual describes the present.
 func tellsHistory(name string) bool {
-	return !strings.HasPrefix(name, "docs/") || strings.HasPrefix(name, decisionsDir) || name == "docs/upgrading.md"
+	return !strings.HasPrefix(name, "docs/") || strings.HasPrefix(name, decisionsDir) || name == "docs/upgrading.md" ||
+		name == "docs/upgrading-older.md"
 }
 
 // checkDiary reports commit hashes and past versions in a paragraph, heading or table cell of the manual.

@@ -82,7 +82,7 @@ func TestDiary(t *testing.T) {
 		{"numbers, words and ids", "1000000, defaced, '1f0c3a5be2d84c77'", nil},
 		{"in output and addresses", "[a](https://example.com/0e3dff1)\n\n'''\n0e3dff1, an older version\n'''\n", nil},
 	})
-	for _, name := range []string{"CHANGELOG.md", "docs/upgrading.md", decisionsDir + "a.md"} {
+	for _, name := range []string{"CHANGELOG.md", "docs/upgrading.md", "docs/upgrading-older.md", decisionsDir + "a.md"} {
 		if faults := parsePage(name, []byte("0e3dff1, an older version")).faults; len(faults) > 0 {
 			t.Errorf("%s may tell history: %v", name, faults)
 		}
