@@ -196,6 +196,9 @@ func TestPgUpgradeKeepsTypeNumbers(t *testing.T) {
 	generate(t, r, 40)
 	wantNumbers, wantRows := numbers(t, r.leader.Conn), contents(t, r.leader.Conn)
 	postgrestest.Exec(t, r.leader.Conn, "SELECT pg_drop_replication_slot(current_database())")
+	for _, db := range []database{r.leader, r.follower} {
+		postgrestest.Exec(t, db.Conn, "SELECT quorate.before_pg_upgrade()")
+	}
 	upgraded := postgrestest.Start(t, nil)
 	for _, s := range []*postgres.Server{old, upgraded} {
 		must(t, s.Stop(t.Context(), syscall.SIGINT))

@@ -41,13 +41,12 @@ type policy struct {
 	resigns resignation
 }
 
-// resignation says when a leader gives way although it has no successor.
+// resignation says when a leader gives way although it has no successor. Zero means never.
 type resignation uint8
 
 const (
-	never resignation = iota
 	// unlessAlone lets the only database keep its term while its server is away: an election could only choose it again.
-	unlessAlone
+	unlessAlone resignation = iota + 1
 	always
 )
 

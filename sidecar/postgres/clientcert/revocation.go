@@ -23,7 +23,7 @@ const removeFromCRL = 8
 
 // list is a list of revocations.
 type list struct {
-	//lint:ignore SA1019 x509.RevocationList cannot hold a list of version 1, which openssl ca writes by default.
+	// x509.RevocationList cannot hold a list of version 1, which openssl ca writes by default.
 	*pkix.CertificateList // nil if it cannot be read
 
 	issuer name
@@ -122,7 +122,6 @@ func (l *list) isCurrent(now time.Time) bool {
 }
 
 func (l *list) checkSignature(issuer *certificate) error {
-	//lint:ignore SA1019 See list.
 	return issuer.CheckCRLSignature(l.CertificateList)
 }
 
