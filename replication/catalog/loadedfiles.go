@@ -27,4 +27,4 @@ func knownLoaded() loadedfiles.Record {
 }
 
 // digestOfFile is an expression for the digest of the file at path, whose pg_stat_file is f. It is null if the file is gone.
-const digestOfFile = `encode(sha256(pg_read_binary_file(path, 0, f.size + 1, true)), 'hex')`
+const digestOfFile = `encode(sha256(CASE WHEN f.size > 0 THEN pg_read_binary_file(path) WHEN f.size = 0 THEN '' END), 'hex')`

@@ -24,7 +24,7 @@ func stamp(ctx context.Context, conn *pgx.Conn, paths []string) ([]loadedfiles.F
 		files[i].Path = path
 		err := conn.QueryRow(ctx, `SELECT coalesce(encode(sha256(CASE WHEN f.isdir
 				THEN (SELECT string_agg(textsend(name), '/' ORDER BY name COLLATE "C") FROM pg_ls_dir($1, true, false) name)
-				ELSE pg_read_binary_file($1, 0, f.size + 1, true) END), 'hex'), '') FROM pg_stat_file($1, true) f`, path).Scan(&files[i].Digest)
+				WHEN f.size > 0 THEN pg_read_binary_file($1) WHEN f.size = 0 THEN '' END), 'hex'), '') FROM pg_stat_file($1, true) f`, path).Scan(&files[i].Digest)
 		if err == nil || isFileError(err) { // The time still counts, because the server may have loaded the file before a chown.
 			files[i].Changed, _, err = changeOf(ctx, conn, path)
 		}
