@@ -107,8 +107,8 @@ func TestShardCommands(t *testing.T) {
 		c.awaitAnswer(t, "r3", "SELECT quorate.gate('far')", "far") // another region may lead it first
 		c.Exec("r3", `INSERT INTO "Far ""East"""."a table" VALUES (1)`)
 		c.KillNow("r3", sandbox.Both)
-		if out, err := c.Paxosctl("shard", "create", "asia", "--schema", "asia", "--leader", "r3"); err == nil || !strings.Contains(out, "regions r3 do not answer") || !strings.Contains(out, "start or upgrade them first") {
-			t.Errorf("a region is down: %v, %s", err, out)
+		if out, err := c.Paxosctl("shard", "create", "asia", "--schema", "asia", "--leader", "r3"); err != nil || !strings.Contains(out, "shard asia has a log of its own") {
+			t.Errorf("create a shard while a region is down: %v, %s", err, out)
 		}
 		if out, err := c.Paxosctl("shard", "fold", "far"); err != nil {
 			t.Errorf("fold the shard of a region that is down: %v, %s", err, out)
