@@ -261,7 +261,7 @@ func (o *overlapping) reset(t *testing.T) {
 	}
 	// The log has no facts of these objects, and every command would wait for the one that sends them.
 	postgrestest.Exec(t, o.own, `SELECT quorate.send_revised_facts(ARRAY(SELECT object FROM quorate.sent_fact UNION SELECT oid FROM pg_class WHERE oid >= 16384));
-		UPDATE quorate.fact_term SET term = (SELECT concat_ws(' ', counter, replica, horizon) FROM quorate.opening)`)
+		UPDATE quorate.fact_term SET term = coalesce((SELECT concat_ws(' ', counter, replica, horizon) FROM quorate.opening), '')`)
 }
 
 // overlapCatalogs describes the objects of all schemas that the tests use, with their dependencies.
