@@ -352,7 +352,7 @@ func TestReadOnlyDataDir(t *testing.T) {
 		unmount(t, s.dataDir())
 	})
 	s.start()
-	s.awaitEnd("identity.json", s.dataDir(), "read-only file system", "data_dir must be writable")
+	s.awaitEnd(s.dataDir(), "read-only file system", "data_dir must be writable")
 	mount(t, "tmpfs", s.dataDir(), "tmpfs", unix.MS_REMOUNT, "")
 	s.start()
 	s.awaitWritable()

@@ -70,16 +70,14 @@ func TestFullDataDir(t *testing.T) {
 	r2.start()
 	r2.await("follows again", func(st standing) bool { return st.State == "following" && st.Healthy })
 	r3.kill()
-	if err := os.Remove(filepath.Join(r3.dataDir(), "has-led.spare")); err != nil {
+	// A directory takes the spare's name. Otherwise any block that the sidecar gives back would make a new spare.
+	spare := filepath.Join(r3.dataDir(), "has-led.spare")
+	if err := errors.Join(os.Remove(spare), os.Mkdir(spare, 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	takeAllRoom(t, r3.dataDir())
 	r3.start()
-	// What a spare has given back is taken as well.
 	r3.await("has no room", func(st standing) bool {
-		if !strings.Contains(st.Health, "cannot take over") {
-			_ = os.Remove(filepath.Join(r3.dataDir(), "has-led.spare")) // it may have been made from that room
-		}
 		takeAllRoom(t, r3.dataDir())
 		return !st.Healthy && strings.Contains(st.Health, "cannot take over") && strings.Contains(st.Health, "its data_dir has taken no file")
 	})
@@ -101,7 +99,7 @@ func TestFullDataDir(t *testing.T) {
 	r2.run("INSERT INTO t VALUES (2)")
 	r2.rows(1, 2)
 
-	if err := os.Remove(filepath.Join(r3.dataDir(), "of-another-program")); err != nil {
+	if err := errors.Join(os.Remove(spare), os.Remove(filepath.Join(r3.dataDir(), "of-another-program"))); err != nil {
 		t.Fatal(err)
 	}
 	r3.awaitProblem(health.DataDirUnwritable, false)
