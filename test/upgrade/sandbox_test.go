@@ -1,6 +1,7 @@
 package upgrade
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -77,7 +78,7 @@ func found(t *testing.T, from release, flags ...string) (context.Context, *upgra
 func (r *upgrading) up(ctx context.Context, paxosctl, dir string, flags ...string) {
 	r.t.Helper()
 	cmd := exec.Command(paxosctl, append([]string{"dev", "up", "--dir", dir}, flags...)...)
-	log, err := os.OpenFile(filepath.Join(dir, "supervisor.log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	log, err := os.CreateTemp(dir, "supervisor-*.log")
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -104,6 +105,13 @@ func (r *upgrading) up(ctx context.Context, paxosctl, dir string, flags ...strin
 		r.t.Fatalf("%s dev up: %v (logs in %s)", paxosctl, err, dir)
 	}
 	r.Cluster = cluster.Attach(r.t, dir)
+	// The supervisor makes a wait of its own, and takes the sandbox down if a sidecar is stopped before that has ended.
+	r.Eventually(time.Minute, "the supervisor's own word that it is ready", func(context.Context) error {
+		if said, err := os.ReadFile(log.Name()); err != nil || !bytes.Contains(said, []byte("\nready; ")) {
+			return fmt.Errorf("it has said %q (%v)", said, err)
+		}
+		return nil
+	})
 	if r.client, err = sandbox.Connect(dir); err != nil {
 		r.t.Fatal(err)
 	}
