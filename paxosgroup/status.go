@@ -14,7 +14,7 @@ func (r *Replica) Status() Status {
 		return s
 	}
 	s.Leader, s.Ballot, s.LastSlot = r.cfg.ID, r.ballot, r.lead.next-1
-	s.Opened, s.LeaseUntil = r.lead.opened, r.reportedLease()
+	s.Opened, s.LeadsSince, s.LeaseUntil = r.lead.opened, r.lead.since, r.reportedLease()
 	s.HandBackDue = r.handBackDue()
 	for _, p := range r.peers {
 		x := PeerStatus{ID: p.id, Chosen: p.chosen, Applied: p.applied, LastHeard: p.lastHeard, RoundTrip: p.rtt}

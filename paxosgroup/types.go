@@ -331,6 +331,7 @@ type Status struct {
 	Leader     ReplicaID // as far as known; 0 if not
 	Ballot     Ballot    // leader: its own; else the highest seen
 	Promised   Ballot
+	LeadsSince Instant // on the leader: when it was elected, or when the membership last changed
 	LeaseUntil Instant // on the leader: until when it may rely on its lease; 0 if it has none
 	Base       Slot
 	Chosen     Slot

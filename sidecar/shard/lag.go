@@ -81,9 +81,12 @@ func caughtUp(lag time.Duration) bool { return lag <= admin.CaughtUpWithin }
 // electionWithin is how long a region can be without a leader during an ordinary election.
 func electionWithin(lease time.Duration) time.Duration { return max(2*lease, leaderWithin) }
 
-// electing reports whether the region has lost its leader so recently that an ordinary election explains it.
-// A sidecar that has just started may never have known one, so that does not count.
+// electing reports whether an ordinary election explains that no leader has a lease: the region has just lost its leader,
+// or has just been elected. A sidecar that has just started may never have known a leader, so it has lost none.
 func electing(st paxosgroup.Status, now paxosgroup.Instant, uptime, lease time.Duration) bool {
+	if st.Role == paxosgroup.Leader {
+		return st.LeaseUntil <= now && now.Sub(st.LeadsSince) <= lease
+	}
 	return st.LeaderLastKnown != 0 && now.Sub(st.LeaderLastKnown) <= electionWithin(lease) && uptime > electionWithin(lease)
 }
 

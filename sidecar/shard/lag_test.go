@@ -43,6 +43,19 @@ func TestElecting(t *testing.T) {
 			t.Errorf("%s: got %v", tc.name, got)
 		}
 	}
+	for _, tc := range []struct {
+		name         string
+		since, until paxosgroup.Instant
+		want         bool
+	}{
+		{"a new leader awaits its first grants", now.Add(-100 * time.Millisecond), 0, true},
+		{"a new leader has its lease", now.Add(-100 * time.Millisecond), now.Add(time.Second), false},
+		{"a leader has lost its quorum", now.Add(-2 * time.Second), 0, false},
+	} {
+		if got := electing(paxosgroup.Status{Role: paxosgroup.Leader, LeadsSince: tc.since, LeaseUntil: tc.until}, now, time.Hour, lease); got != tc.want {
+			t.Errorf("%s: got %v", tc.name, got)
+		}
+	}
 }
 
 func TestCaughtUpBesideWriters(t *testing.T) {

@@ -61,6 +61,7 @@ func (s *Shard) problems(r *admin.RegionStatus, st paxosgroup.Status) *health.Re
 	}
 	switch {
 	case r.Role == admin.RoleLeader && s.awaited(st.Chosen) != "": // it applies the log before it opens its term, so it has no lease yet
+	case r.Role == admin.RoleLeader && r.Electing: // its first grants are on their way
 	case r.Role == admin.RoleLeader && r.LeaseLeft == 0 && s.role.state != admin.StateDemoting: // a leader that is handing over has given up its lease already
 		p.Add(health.NoLeader, health.Of("no quorum of regions answers: writes wait", health.ShowLog))
 	case (r.Role == admin.RoleCandidate || r.Leader == "") && time.Since(s.set.begun) < leaderWithin:

@@ -123,7 +123,7 @@ type RegionStatus struct {
 	StandsStill bool                   `json:"-"`                      // its replay waits for a lock or runs one long command
 	Liveness    liveness.State         `json:"-"`                      // how promptly it proves what clients need
 	Drained     bool                   `json:"-"`                      // known of this region only
-	Electing    bool                   `json:"-"`                      // it knows no leader, for no longer than an election takes; known of this region only
+	Electing    bool                   `json:"-"`                      // it knows no leader with a lease, for no longer than an election takes; known of this region only
 	Unapplied   string                 `json:"unapplied,omitempty"`    // the last entry that replay could not apply there, and how that was resolved; empty: none recently
 	Standing    string                 `json:"standing,omitempty"`     // a Standing constant; empty: it takes part, or is only down
 	SilentSince time.Time              `json:"silent_since,omitzero"`  // when the region whose view this is first missed its answer
