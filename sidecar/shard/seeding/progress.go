@@ -200,8 +200,8 @@ func (p *Progress) Collect(out chan<- prometheus.Metric) {
 }
 
 // WayOut is what to do if every copy fails. A copy rebuilds the schema and the indexes
-// from the leader's, so that is where the cause has to be removed.
-const WayOut = "on the leader, drop or correct the object that the error names, such as an index or its function; the next attempt then succeeds"
+// from the leader's, so that is where the cause has to be removed, unless it is the bound of memory.
+const WayOut = "raise the setting that the error names, if any. Otherwise, on the leader, drop or correct the object that it names, such as an index or its function; the next attempt then succeeds"
 
 // WayOutOf is what to do after a failure to load a copy. A server that is too old refuses every copy, whatever it holds.
 func WayOutOf(tooOld bool) string {
