@@ -86,14 +86,14 @@ func play(t *testing.T, seed uint64, names []string) {
 		r.use(name)
 	}
 	r.work()
-	r.requireEqual("after replay")
 	r.Backup(true)
 	images["restore of an image"] = r.newestImage()
-
 	r.withBacklog(r.work)
-	r.requireEqual("after a backlog")
+
+	// The restores come first, because a follower that has stopped ends the round, and would hide their faults.
 	t.Run("pg_dump", r.requireDumpable)
-	if r.requireRestores(images); t.Failed() {
+	r.requireRestores(images)
+	if r.requireEqual("after replay"); t.Failed() {
 		return
 	}
 

@@ -29,7 +29,7 @@ var mutants = []struct {
 	{
 		overlay.Mutant{Name: "replay keeps its own order when an SRID is missing", Edits: []overlay.Edit{{File: "replication/replay/fallback.go",
 			Before: `isCode(r.err, "XX000")`, After: `!ON && isCode(r.err, "XX000")`}}},
-		"postgis", `(?s)after (replay|a backlog).*Cannot find SRID`,
+		"postgis", `(?s)after replay.*Cannot find SRID`,
 	},
 	{
 		overlay.Mutant{Name: "a repair restores tables as they were touched", Edits: []overlay.Edit{{File: "replication/replay/repair.go",
