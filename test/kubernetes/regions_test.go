@@ -99,6 +99,17 @@ func TestRenderedRegions(t *testing.T) {
 	}
 	postgrestest.Exec(t, session, "INSERT INTO orders VALUES (2)")
 
+	t.Log("change the superuser's password")
+	old := r2.verifier()
+	postgrestest.Exec(t, postgrestest.Connect(t, r2.server, "app"), "ALTER ROLE postgres PASSWORD 'rotated'")
+	r1HasNewPassword := func(context.Context) error {
+		if here, there := r1.verifier(), r2.verifier(); here != there || here == old {
+			return fmt.Errorf("r1 has the verifier %q, and r2 has %q", here, there)
+		}
+		return nil
+	}
+	eventually.NoError(t, hangsAfter, "the follower has the new password", r1HasNewPassword)
+
 	t.Log("check before an upgrade")
 	for _, region := range []string{"r1", "r2", "r3"} {
 		n.awaitHook(region, check)
@@ -141,6 +152,7 @@ func TestRenderedRegions(t *testing.T) {
 	if rows != 3 {
 		t.Errorf("the seeded region has %d of 3 rows", rows)
 	}
+	must(t, r1HasNewPassword(t.Context()))
 	postgrestest.Exec(t, session, "INSERT INTO orders VALUES (4)")
 }
 
@@ -409,4 +421,13 @@ func (p *process) certificate() *x509.Certificate {
 	conn := p.nodes.connectAt(p.address(p.port("postgres")), "quorate")
 	defer conn.Close(context.Background())
 	return conn.PgConn().Conn().(*tls.Conn).ConnectionState().PeerCertificates[0]
+}
+
+// verifier returns what a member's server has stored of the superuser's password.
+func (p *process) verifier() (stored string) {
+	t := p.nodes.t
+	conn := postgrestest.Connect(t, p.server, "postgres")
+	defer conn.Close(context.Background())
+	must(t, conn.QueryRow(t.Context(), "SELECT coalesce(rolpassword, '') FROM pg_authid WHERE rolname = 'postgres'").Scan(&stored))
+	return stored
 }

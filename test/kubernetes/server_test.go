@@ -39,6 +39,7 @@ func TestAPIServer(t *testing.T) {
 	t.Run("drawn upgrades", s.drawnUpgrades)
 	t.Run("what cannot change", s.whatCannotChange)
 	t.Run("from the manifest", s.fromTheManifest)
+	t.Run("with all pods stopped", s.withAllPodsStopped)
 }
 
 // Each seed's values are installed, and upgraded to the next seed's. Only the chart may refuse that, and then nothing has changed.
@@ -141,10 +142,7 @@ func (s *server) fromTheManifest(t *testing.T) {
 	kept, services := n.lasting(), n.list("v1", "services")
 
 	v := values{"cluster": "main", "tls": values{"insecure": true}, "regions": regionsOf(three())}
-	takeOver := []string{"--take-ownership", "--no-hooks"}
-	if version, _ := s.helm.run(nil, "version", "--short"); !strings.HasPrefix(version, "v3.") {
-		takeOver = append(takeOver, "--force-conflicts")
-	}
+	takeOver := s.forcing("--take-ownership", "--no-hooks")
 	if err := n.helm("install", v, "r2", takeOver...); err == nil || !strings.Contains(err.Error(), "runs r1") {
 		t.Errorf("as another region: %v", err)
 	}
@@ -172,6 +170,39 @@ func (s *server) fromTheManifest(t *testing.T) {
 		n.admitted(v, "r1")
 	}
 	n.uninstall(kept)
+}
+
+// The steps for an older release: the upgrade asks no sidecar, and brings the pods back on their volumes.
+func (s *server) withAllPodsStopped(t *testing.T) {
+	n, v := s.namespace(t), withRegion(0, values{"gateways": 2})
+	// The controller that publishes this in every namespace does not run here.
+	must(t, s.call("POST", n.path("v1", "configmaps"), values{"metadata": values{"name": "kube-root-ca.crt"}}, nil))
+	must(t, n.helm("install", v, "r1", "--no-hooks"))
+	kept := n.admitted(v, "r1")
+	for _, name := range []string{"quorate", "quorate-gateway"} { // as kubectl scale does it
+		must(t, s.call("PATCH", n.path("apps/v1", "statefulsets/"+name+"/scale?fieldManager=kubectl"), values{"spec": values{"replicas": 0}}, nil))
+	}
+	eventually.NoError(t, hangsAfter, "the pods are gone", func(context.Context) error { return none(n.list("v1", "pods")) })
+
+	v["postgres"] = values{"settings": values{"work_mem": "8MB"}}
+	must(t, n.helm("upgrade", v, "r1", s.forcing("--no-hooks")...))
+	if now := n.admitted(v, "r1"); !maps.Equal(kept, now) {
+		t.Errorf("claims and Secret were %v, and are %v", kept, now)
+	}
+	hooks, err := s.helm.run(nil, "get", "hooks", "quorate", "--namespace="+n.name)
+	must(t, err)
+	if strings.Contains(hooks, "quorate-check") || !strings.Contains(hooks, "quorate-await") {
+		t.Errorf("the hooks must wait for the region, and not ask whether the cluster can spare it:\n%s", hooks)
+	}
+	n.uninstall(kept)
+}
+
+// forcing adds the flag with which Helm 4 overwrites the fields that another program has set. Helm 3 always does.
+func (s *server) forcing(args ...string) []string {
+	if version, _ := s.helm.run(nil, "version", "--short"); strings.HasPrefix(version, "v3.") {
+		return args
+	}
+	return append(args, "--force-conflicts")
 }
 
 // server is a control plane on loopback, without nodes.
