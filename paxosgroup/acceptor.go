@@ -58,10 +58,18 @@ func (r *Replica) onAccept(m Message) {
 	r.follow(m)
 	acked := make([]Slot, 0, len(m.Entries))
 	r.pending.Persist = slices.Grow(r.pending.Persist, len(m.Entries))
+	prefix := r.chosen // as it will be after this message, at least
 	for i := range m.Entries {
-		if r.accept(m.Ballot, &m.Entries[i]) {
-			acked = append(acked, m.Entries[i].Slot)
+		e := &m.Entries[i]
+		if !r.accept(m.Ballot, e, prefix) {
+			continue
 		}
+		if acked = append(acked, e.Slot); e.Slot == prefix+1 && e.Slot <= m.Chosen {
+			prefix++
+		}
+	}
+	if prefix > r.chosen {
+		r.awaitAccepts()
 	}
 	r.noteCommit(m.Ballot, m.Chosen)
 	r.acknowledge(m, acked)
@@ -72,7 +80,7 @@ const acceptWindows = 8 // of slots, above the chosen prefix
 // accept accepts an entry in its slot, and reports whether this replica may say so. A
 // chosen slot holds the only value that a later ballot can propose, so the answer for
 // it is yes without a check.
-func (r *Replica) accept(b Ballot, e *SlotEntry) bool {
+func (r *Replica) accept(b Ballot, e *SlotEntry, prefix Slot) bool {
 	if e.Slot <= r.chosen {
 		return true
 	}
@@ -86,7 +94,7 @@ func (r *Replica) accept(b Ballot, e *SlotEntry) bool {
 	// generous, or a replica on a long link would never catch up with a busy leader.
 	// Entries that it holds already, and the slot that everything waits for, are
 	// accepted whatever their size.
-	if e.Slot > r.chosen+Slot(acceptWindows*r.cfg.WindowSlotsMax) || e.Slot > r.chosen+1 && old == nil && r.logBytes > 2*r.cfg.WindowBytesMax {
+	if e.Slot > prefix+Slot(acceptWindows*r.cfg.WindowSlotsMax) || e.Slot > prefix+1 && old == nil && r.logBytes > 2*r.cfg.WindowBytesMax {
 		return false
 	}
 	invariant(!b.Less(r.promised), "slot %d accepted at %v below promise %v", e.Slot, b, r.promised)

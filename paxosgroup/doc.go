@@ -58,7 +58,8 @@
 // any order; the leader extends the chosen prefix in order, and tells it with
 // the next Accept, or soon after if there is none to send. A follower marks as
 // chosen what it accepted at that leader's ballot; anything else it fetches,
-// from any peer.
+// from any peer. A follower that lags is sent the chosen entries in order, unless a quorum
+// needs it (catchup.go).
 //
 // Heartbeats renew the lease (lease.go). Those of all groups of two processes
 // are one beat at rest, if the caller has them share it (Beats, beat.go). Reads

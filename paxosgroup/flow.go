@@ -1,6 +1,7 @@
 package paxosgroup
 
 import (
+	"slices"
 	"time"
 )
 
@@ -43,6 +44,7 @@ type flow struct {
 	large   int     // the size of the largest entry of late, while one of flowLargeBytes is in flight; else 0
 	largeAt Instant // the stamp of the last such entry
 	held    held    // of what is from next on
+	backlog backlog
 
 	stamp    Instant // of the last Accept sent; no two have the same
 	answered Instant // the newest stamp that an answer told of
@@ -165,7 +167,7 @@ func (f *flow) isOverdue(now Instant) bool {
 // kept.
 func (f *flow) begin(next Slot) {
 	f.next, f.flights, f.again, f.slots, f.bytes = next, nil, nil, 0, 0
-	f.probes, f.behind, f.held, f.large = 0, false, held{}, 0
+	f.probes, f.behind, f.held, f.large, f.backlog = 0, false, held{}, 0, backlog{}
 }
 
 // late is by when an answer shows that something was queued on the way.
@@ -283,7 +285,7 @@ func (f *flow) measure(now Instant, last sentAccept) {
 
 // sendAccepts sends each follower what it has not been sent and is due, as far as its window is
 // open, beginning with the follower whose answer completes the nearest quorum, because a message
-// takes time to leave. What is chosen and no longer at hand it fetches. Followers that are sent
+// takes time to leave. What is no longer in the tail comes from the log. Followers that are sent
 // the same share the entries.
 func (r *Replica) sendAccepts() {
 	l := &r.lead
@@ -291,10 +293,7 @@ func (r *Replica) sendAccepts() {
 	for i := range r.peers {
 		p := r.peers[(l.completes+i)%len(r.peers)]
 		f := &p.flow
-		if f.next <= r.chosen && (len(l.tail.entries) == 0 || f.next < l.tail.entries[0].Slot) {
-			f.next = r.chosen + 1
-		}
-		if r.hold(p, nearest) {
+		if r.lags(p) && !r.sendBacklog(p) || r.hold(p, nearest) {
 			continue
 		}
 		for len(f.again) > 0 || f.next < l.next {
@@ -385,12 +384,16 @@ type run struct {
 
 func entrySize(e *Entry) int { return flowEntryBytes + len(e.Payload) }
 
-// gather returns what was proposed from a slot on, as much as one Accept carries. A large entry ends it. Otherwise
-// most of the window would be answered at once and sent at once, and the link would rest for a round trip each time.
+// gather returns what was proposed from a slot on, as much as one Accept carries.
 func (r *Replica) gather(first Slot) run {
 	t := r.lead.tail.entries
 	invariant(len(t) > 0 && t[0].Slot <= first && t[len(t)-1].Slot == r.lead.next-1, "slot %d is to be sent up to %d and is not at hand", first, r.lead.next-1)
-	t = t[first-t[0].Slot:]
+	return runOf(t[first-t[0].Slot:])
+}
+
+// runOf returns as many of the first entries as one Accept carries. A large entry ends it. Otherwise
+// most of the window would be answered at once and sent at once, and the link would rest for a round trip each time.
+func runOf(t []SlotEntry) run {
 	size, n := 0, 0
 	for n < len(t) && n < acceptSlotsMax && size < acceptBytesMax {
 		w := entrySize(&t[n].Entry)
@@ -494,12 +497,18 @@ func (r *Replica) noteAnswer(p *peer, m Message) {
 	// Refused is what is too far above what it misses: that is kept for when it
 	// has caught up.
 	f.behind = f.behind || !m.Granted
+	if m.Granted && p.chosen < f.backlog.skipped {
+		r.goBack(p)
+	}
 	for _, d := range done {
 		if k := d.slots; len(m.Slots) >= k && k > 0 && m.Slots[0] == d.first && m.Slots[k-1] == d.last {
 			m.Slots = m.Slots[k:] // answered as it was sent, which is the normal case
 			continue
 		}
-		for s := max(d.first, r.chosen+1); s <= d.last; s++ {
+		if m.Granted && d.first <= r.chosen && d.last > p.chosen && !slices.Contains(m.Slots, d.last) {
+			r.goBack(p)
+		}
+		for s := max(d.first, r.chosen+1); s <= min(d.last, f.next-1); s++ {
 			if st := r.log.at(s); st != nil && st.ballot == r.ballot && !r.acked(st, p) {
 				f.again = append(f.again, span{s, d.last})
 				break
@@ -545,7 +554,7 @@ func (r *Replica) probeTimeout(p *peer) time.Duration {
 // less and less often, until it is heard from again.
 func (r *Replica) tickFlow(p *peer) {
 	f := &p.flow
-	if r.lead.next == r.chosen+1 && !f.behind {
+	if r.lead.next == r.chosen+1 && !f.behind && !r.lags(p) {
 		return // it learns by heartbeats what it may miss
 	}
 	timeout := r.probeTimeout(p)
@@ -562,8 +571,14 @@ func (r *Replica) tickFlow(p *peer) {
 	if r.now < f.probeAt && !back {
 		return
 	}
+	r.probe(p)
+}
+
+// probe sends an Accept without entries, whose answer shows what became of the earlier ones.
+func (r *Replica) probe(p *peer) {
+	f := &p.flow
 	f.stamp = max(r.now, f.stamp+1)
-	f.probeAt = r.now.Add(timeout << min(f.probes, flowProbesMax))
+	f.probeAt = r.now.Add(r.probeTimeout(p) << min(f.probes, flowProbesMax))
 	f.probes++
 	r.send(Message{Kind: MsgAccept, To: p.id, Ballot: r.ballot, Chosen: r.chosenFor(p), SentAt: f.stamp})
 }

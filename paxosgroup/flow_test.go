@@ -16,6 +16,10 @@ type slowLink struct {
 	rate  float64 // bytes per second from and to 3; 0: it takes no time
 	delay time.Duration
 	dead  bool // 3 takes nothing, and nothing is lost
+
+	near    time.Duration // between 1 and 2; 0: delay
+	gone    ReplicaID     // all messages from and to it are lost
+	carried [2]int        // bytes of payload that 3 has got in Accepts, and in answers to fetches
 }
 
 type linkID struct {
@@ -30,7 +34,10 @@ type link struct {
 	due   []flight
 }
 
-type slowStore struct{ entries []SlotEntry }
+type slowStore struct {
+	entries []SlotEntry
+	read    int // bytes of payload
+}
 
 func (s *slowStore) Chosen(from, to Slot, maxBytes int) ([]SlotEntry, error) {
 	n := 0
@@ -41,6 +48,7 @@ func (s *slowStore) Chosen(from, to Slot, maxBytes int) ([]SlotEntry, error) {
 			break
 		}
 	}
+	s.read += n
 	return s.entries[from-1 : to], nil
 }
 
@@ -89,6 +97,9 @@ func (w *slowLink) settle(r *Replica) {
 			r.store.(*slowStore).entries = append(r.store.(*slowStore).entries, SlotEntry{d.Slot, d.Entry})
 		}
 		for _, m := range append(rd.Send, rd.AfterSync...) {
+			if m.From == w.gone || m.To == w.gone {
+				continue
+			}
 			id := linkID{m.From, m.To, m.Kind == MsgLearn || m.Kind == MsgPromise && bytesOf(m) > flowLargeBytes}
 			if w.links[id] == nil {
 				w.links[id] = &link{}
@@ -99,6 +110,9 @@ func (w *slowLink) settle(r *Replica) {
 		r.Persisted(w.now, rd.Seq)
 	}
 }
+
+// zeroes is the payload of all entries, so that a long log takes little memory.
+var zeroes = make([]byte, 1<<20)
 
 // pass advances the time by a millisecond, and proposes up to count entries of size
 // bytes, as far as there is room for them. It returns how many were proposed.
@@ -112,7 +126,7 @@ func (w *slowLink) pass(count, size int) (taken int) {
 		}
 	}
 	for range count {
-		if _, _, err := w.rs[0].Propose(w.now, make([]byte, size)); err != nil {
+		if _, _, err := w.rs[0].Propose(w.now, zeroes[:size]); err != nil {
 			break
 		}
 		taken++
@@ -138,7 +152,11 @@ func (w *slowLink) carry(l *link, slow bool) {
 		l.sent -= float64(bytesOf(m))
 		l.bytes -= bytesOf(m)
 		l.queue = l.queue[1:]
-		l.due = append(l.due, flight{w.now.Add(w.delay), m})
+		delay := w.delay
+		if !slow && w.near != 0 {
+			delay = w.near
+		}
+		l.due = append(l.due, flight{w.now.Add(delay), m})
 	}
 	if len(l.queue) == 0 {
 		l.sent = 0
@@ -146,6 +164,13 @@ func (w *slowLink) carry(l *link, slow bool) {
 	for len(l.due) > 0 && l.due[0].at <= w.now {
 		m := l.due[0].m
 		l.due = l.due[1:]
+		for _, e := range m.Entries {
+			if m.To == 3 && m.Kind == MsgAccept {
+				w.carried[0] += len(e.Entry.Payload)
+			} else if m.To == 3 {
+				w.carried[1] += len(e.Entry.Payload)
+			}
+		}
 		if err := w.rs[m.To-1].Step(w.now, m); err != nil {
 			w.t.Fatal(err)
 		}

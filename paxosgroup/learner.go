@@ -134,7 +134,7 @@ func (r *Replica) tickFetch() {
 		f.firstAskedAt = 0
 	}
 	if r.chosen >= f.known {
-		f.until, f.slowness = 0, 0
+		f.until, f.slowness, f.served = 0, 0, 0
 		return
 	}
 	if f.until != 0 {
@@ -159,7 +159,8 @@ func (r *Replica) tickFetch() {
 	if f.firstAskedAt == 0 {
 		f.firstAskedAt = r.now
 	}
-	r.send(Message{Kind: MsgFetch, To: to, Slot: f.missing, Chosen: r.chosen, BytesMax: uint64(f.bytesMax)})
+	patient := to == r.leader.Replica && r.now.Sub(f.firstAskedAt) < fetchSlownessMax
+	r.send(Message{Kind: MsgFetch, To: to, Slot: f.missing, Chosen: r.chosen, BytesMax: uint64(f.bytesMax), Granted: patient})
 }
 
 // endFetchRound asks for an image if that is all that helps: what is missing is
@@ -225,11 +226,17 @@ func (r *Replica) fetchPeer() (ReplicaID, bool) {
 }
 
 func (r *Replica) onFetch(m Message) {
-	if p := r.peer(m.From); p != nil {
+	p := r.peer(m.From)
+	if p != nil {
 		p.chosen = max(p.chosen, m.Chosen)
 		r.noteCaughtUp(p)
 	}
 	if m.Slot == 0 {
+		return
+	}
+	feeds := r.mayFeed(p, m)
+	if feeds && p.flow.isComing(m.Slot) && p.flow.waits(r.now) <= r.probeTimeout(p) {
+		r.feed(p, m)
 		return
 	}
 	if m.Slot > r.storedChosen {
@@ -252,6 +259,10 @@ func (r *Replica) onFetch(m Message) {
 	}
 	if len(entries) == 0 {
 		r.send(Message{Kind: MsgNeedSnapshot, To: m.From, Slot: r.base.Slot, Chosen: r.chosen})
+		return
+	}
+	if feeds && entries[len(entries)-1].Slot < r.storedChosen { // one answer is not enough
+		r.feed(p, m)
 		return
 	}
 	r.send(Message{Kind: MsgLearn, To: m.From, Slot: m.Slot, Entries: entries, Chosen: r.chosen})
@@ -285,7 +296,9 @@ func (r *Replica) onLearn(m Message) {
 		r.learnCommitted()
 		r.afterLearning(before)
 	}
-	if len(m.Entries) == 0 {
+	if m.Granted && m.From == r.fetch.asked {
+		r.awaitAccepts()
+	} else if len(m.Entries) == 0 {
 		r.couldNotServe(m.From, m.Slot, false)
 	}
 	r.learnOf(m.Chosen, m.From)

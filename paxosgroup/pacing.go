@@ -138,7 +138,7 @@ func (r *Replica) nearestQuorum() uint64 {
 	for at, p := range r.peers {
 		usual := p.flow.response.usual
 		x := near{at, 1 << p.index, usual, max(usual, p.flow.waits(r.now))}
-		if slots, bytes := r.room(p); x.takes == 0 || slots <= 0 || bytes <= 0 || p.flow.isOverdue(r.now) || r.voters&x.bit == 0 {
+		if slots, bytes := r.room(p); x.takes == 0 || slots <= 0 || bytes <= 0 || p.flow.isOverdue(r.now) || r.voters&x.bit == 0 || r.lags(p) {
 			continue
 		}
 		if l.nearest&x.bit == 0 {
