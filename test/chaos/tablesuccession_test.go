@@ -1,6 +1,6 @@
 package chaos
 
-// mutantsOfSuccession are the safeguards of choosing the next leader, of handing over to it, and of what that leader owes the change feed.
+// mutantsOfSuccession are the safeguards of choosing the next leader, of keeping it near, of handing over to it, and of what that leader owes the change feed.
 var mutantsOfSuccession = []mutant{
 	{
 		name:   "the core chooses the successor",
@@ -49,5 +49,23 @@ var mutantsOfSuccession = []mutant{
 		breaks: "DROP DATABASE fails because the sidecar's replication slot is still in use",
 		edits:  []edit{{"replication/catalog/census.go", "Wait: math.MaxInt64})", "Wait: map[bool]pgsession.Termination{false: {Wait: math.MaxInt64}}[ON].Wait})"}},
 		tests:  []string{"replication/catalog TestEndOwnSessionsWaitsForAWalsender"},
+	},
+	{
+		name:   "the leader always skips ahead",
+		breaks: "a distant follower closes its gap one fetch at a time",
+		edits:  []edit{{"paxosgroup/catchup.go", "\tif r.lead.change != nil || r.self < 0 {\n", "\tif ON || r.lead.change != nil || r.self < 0 {\n"}},
+		tests:  []string{"paxosgroup TestAGapIsClosedAsFastAsTheLinkAllows"},
+	},
+	{
+		name:   "the leader never skips ahead",
+		breaks: "commits wait until the only follower has closed its gap",
+		edits:  []edit{{"paxosgroup/catchup.go", "\treturn r.quorums.phase2(others)\n", "\treturn ON || r.quorums.phase2(others)\n"}},
+		tests:  []string{"paxosgroup TestNewEntriesGoFirstWhenTheQuorumNeedsAFollowerThatLags"},
+	},
+	{
+		name:   "a full follower refuses its gap",
+		breaks: "a follower that holds many new entries takes one old entry for each round trip",
+		edits:  []edit{{"paxosgroup/acceptor.go", "e.Slot == prefix+1 && e.Slot <= m.Chosen {", "!ON && e.Slot == prefix+1 && e.Slot <= m.Chosen {"}},
+		tests:  []string{"paxosgroup TestAFollowerThatIsFullStillTakesItsGap"},
 	},
 }
