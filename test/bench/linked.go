@@ -43,7 +43,7 @@ type linkedPair struct {
 
 // startLinkedPair starts both contenders with one algorithm of congestion control. The delays are there before the first
 // connection, because the kernel and the sidecar both remember their shortest round trip.
-func (b *bench) startLinkedPair(ctx context.Context, part, algorithm string) (_ *linkedPair, err error) {
+func (b *bench) startLinkedPair(ctx context.Context, part, algorithm string, spread func(*packets.Network)) (_ *linkedPair, err error) {
 	p := &linkedPair{}
 	defer func() {
 		if err != nil {
@@ -60,7 +60,7 @@ func (b *bench) startLinkedPair(ctx context.Context, part, algorithm string) (_ 
 		if err != nil {
 			return nil, err
 		}
-		network.SpreadThree()
+		spread(network)
 		p.networks = append(p.networks, network)
 	}
 	dir := filepath.Join(b.dir, part+"-"+algorithm)

@@ -36,7 +36,7 @@ func (b *bench) network(ctx context.Context) error {
 }
 
 func (b *bench) networkUnder(ctx context.Context, algorithm string) error {
-	pair, err := b.startLinkedPair(ctx, "network", algorithm)
+	pair, err := b.startLinkedPair(ctx, "network", algorithm, (*packets.Network).SpreadThree)
 	if err != nil {
 		return err
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+
+	"quorate/test/packets"
 )
 
 const (
@@ -19,7 +21,7 @@ func (b *bench) tail(ctx context.Context) error {
 }
 
 func (b *bench) tailUnder(ctx context.Context, algorithm string) error {
-	pair, err := b.startLinkedPair(ctx, "tail", algorithm)
+	pair, err := b.startLinkedPair(ctx, "tail", algorithm, (*packets.Network).SpreadThree)
 	if err != nil {
 		return err
 	}
