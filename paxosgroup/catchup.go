@@ -15,12 +15,19 @@ const (
 	// the caller may pass on other events.
 	catchUpPieceBytes = 256 << 10
 	catchUpBurstBytes = 1 << 20
+
+	// A window of two round trips grows slowly if answers take longer than they did, and shrinks if they take twice as long,
+	// as on a new route or with a busy follower. That keeps the queue short for commits. A follower that no commit waits
+	// for needs a full link instead. So it may have in flight what the link delivers in catchUpTime more, up to catchUpBytesMax.
+	catchUpTime     = 500 * time.Millisecond
+	catchUpBytesMax = 4 << 20
 )
 
 // backlog is how far a leader is with the old entries for one follower.
 type backlog struct {
+	wide      bool        // chosen entries wait for the window, and the follower can be spared
 	piece     []SlotEntry // read from the log, and not sent yet
-	skipped   Slot        // up to here, because the follower could not be spared; 0 if the leader has gone back since
+	missed    Slot        // the highest chosen slot that was skipped or lost; 0 if the leader has gone back since
 	readAt    Instant
 	readBytes int // at that time
 }
@@ -31,8 +38,12 @@ func (r *Replica) lags(p *peer) bool {
 	return p.flow.next <= r.chosen && (len(t) == 0 || p.flow.next < t[0].Slot)
 }
 
-// spares reports whether entries are chosen as soon without p.
-func (r *Replica) spares(p *peer) bool {
+// spares reports whether entries are chosen as soon without p, which would answer late behind its backlog.
+func (r *Replica) spares(p *peer) bool { return r.hasQuorumWithout(p, p.flow.late()) }
+
+// hasQuorumWithout reports whether a quorum without p keeps up, is no further away, and has been waited for no longer
+// than usual, or than grace.
+func (r *Replica) hasQuorumWithout(p *peer, grace time.Duration) bool {
 	if r.lead.change != nil || r.self < 0 {
 		return false
 	}
@@ -41,12 +52,19 @@ func (r *Replica) spares(p *peer) bool {
 	}
 	others, near := uint64(1)<<r.self, p.distance()+p.distance()/4+trailDelay
 	for _, q := range r.peers {
-		patience := max(r.probeTimeout(q), p.flow.late()) // p would take that long behind its backlog
+		patience := max(min(r.probeTimeout(q), p.flow.late()+catchUpTime), grace)
 		if q != p && !r.lags(q) && !q.flow.behind && q.flow.waits(r.now) <= patience && q.distance() <= near {
 			others |= 1 << q.index
 		}
 	}
 	return r.quorums.phase2(others)
+}
+
+// widen decides whether p gets the window of a follower that catches up. That ends at the first sign that p may be
+// needed, so that its queue is short when it is.
+func (r *Replica) widen(p *peer) {
+	f := &p.flow
+	f.backlog.wide = f.next <= r.chosen && len(f.flights) > 0 && r.hasQuorumWithout(p, 0)
 }
 
 // distance returns the round trip to p, without a queue if that was measured.
@@ -61,7 +79,7 @@ func (p *peer) distance() time.Duration {
 func (r *Replica) sendBacklog(p *peer) (reached bool) {
 	f := &p.flow
 	if f.next == 0 || !r.spares(p) { // a new member has yet to say what it lacks
-		f.next, f.backlog.skipped = r.chosen+1, r.chosen
+		f.next, f.backlog.missed = r.chosen+1, r.chosen
 	}
 	f.next = max(f.next, min(p.chosen, r.chosen)+1) // it may have had some of that already
 	for r.lags(p) {
@@ -113,20 +131,24 @@ func (r *Replica) readBacklog(p *peer) bool {
 	return true
 }
 
-// isComing reports whether a slot is on its way to the follower, or still to be sent.
-func (f *flow) isComing(s Slot) bool {
+// notInFlight returns the first slot, from s on, that is not on its way to the follower.
+func (f *flow) notInFlight(s Slot) Slot {
 	for _, sent := range f.flights {
 		if sent.first <= s && s <= sent.last {
-			return true
+			s = sent.last + 1
 		}
 	}
-	return s >= f.next
+	return s
 }
 
-// goBack has p sent everything again from the first slot that it lacks, if it can be spared meanwhile.
+// isComing reports whether a slot is on its way to the follower, or still to be sent.
+func (f *flow) isComing(s Slot) bool { return s >= f.next || f.notInFlight(s) > s }
+
+// goBack has p sent everything again from the first slot that it would miss, if it can be spared meanwhile.
 func (r *Replica) goBack(p *peer) {
-	if f, lacks := &p.flow, p.chosen+1; lacks <= r.chosen && lacks > r.base.Slot && !f.isComing(lacks) && r.spares(p) {
-		f.next, f.again, f.backlog.skipped = lacks, nil, 0
+	f := &p.flow
+	if lacks := f.notInFlight(p.chosen + 1); lacks < f.next && lacks <= r.chosen && lacks > r.base.Slot && r.spares(p) {
+		f.next, f.again, f.backlog.missed = lacks, nil, 0
 	}
 }
 

@@ -90,6 +90,21 @@ func TestAFarFollowerKeepsUpWithHalfOfItsLink(t *testing.T) {
 	}
 }
 
+// The leader still has the shortest round trip of the old route, which is far less than answers take now.
+func TestAFollowerKeepsUpWhenItsRouteGetsLonger(t *testing.T) {
+	for _, size := range []int{500, 8000, 104_000} {
+		w := newSlowLink(t, nil)
+		w.near, w.delay, w.rate = 5*time.Millisecond, 20*time.Millisecond, 12.5e6
+		w.write(3*time.Second, 100_000, 1000)
+		w.delay, w.rate = 150*time.Millisecond, 125_000
+		w.write(3*time.Second, 1_250_000, size)
+		w.rate = 12.5e6
+		if took, _ := w.catchUp(1_250_000, size); took > 4*time.Second {
+			t.Errorf("entries of %d bytes: a bad spell of 3 s was made up for in %v: %+v", size, took, w.peer())
+		}
+	}
+}
+
 func TestNewEntriesGoFirstWhenTheQuorumNeedsAFollowerThatLags(t *testing.T) {
 	w := newFarLink(t)
 	w.cut(3)

@@ -181,8 +181,14 @@ func (f *flow) window(cfg *Config) (slots, bytes int) {
 		slots, bytes = cfg.WindowSlotsMax, flowFirstBytes
 	}
 	seconds := f.late().Seconds()
-	slots = min(max(slots, int(f.slotRate.get()*seconds)), cfg.FollowerSlotsMax)
-	bytes = min(max(bytes, int(f.rate.get()*seconds)+flowLargeEntries*f.large), cfg.FollowerBytesMax)
+	more := flowLargeEntries * f.large
+	slotSeconds := seconds
+	if f.backlog.wide {
+		more += min(int(f.rate.get()*catchUpTime.Seconds()), catchUpBytesMax)
+		slotSeconds += catchUpTime.Seconds()
+	}
+	slots = min(max(slots, int(f.slotRate.get()*slotSeconds)), cfg.FollowerSlotsMax)
+	bytes = min(max(bytes, int(f.rate.get()*seconds)+more), cfg.FollowerBytesMax)
 	return slots, bytes
 }
 
@@ -227,7 +233,7 @@ func (f *flow) sent(now Instant, s span, slots, bytes int, wait time.Duration) I
 
 // answer records that the follower has processed all Accepts up to stamp. It returns
 // those that were not known to be.
-func (f *flow) answer(now Instant, stamp Instant) []sentAccept {
+func (f *flow) answer(now Instant, stamp Instant, accepted []Slot) []sentAccept {
 	if stamp <= f.answered || stamp > f.stamp {
 		return nil
 	}
@@ -244,7 +250,8 @@ func (f *flow) answer(now Instant, stamp Instant) []sentAccept {
 		return nil
 	}
 	f.deliveredAt = now
-	if last := f.flights[n-1]; last.stamp == stamp && now > stamp {
+	// The stamp may be that of a probe which arrived together with the last Accept.
+	if last := f.flights[n-1]; (last.stamp == stamp || slices.Contains(accepted, last.last)) && now > stamp {
 		f.measure(now, last)
 	}
 	done := f.flights[:n:n]
@@ -293,7 +300,7 @@ func (r *Replica) sendAccepts() {
 	for i := range r.peers {
 		p := r.peers[(l.completes+i)%len(r.peers)]
 		f := &p.flow
-		if r.lags(p) && !r.sendBacklog(p) || r.hold(p, nearest) {
+		if r.widen(p); r.lags(p) && !r.sendBacklog(p) || r.hold(p, nearest) {
 			continue
 		}
 		for len(f.again) > 0 || f.next < l.next {
@@ -485,7 +492,7 @@ func (r *Replica) chosenFor(p *peer) Slot {
 // have not.
 func (r *Replica) noteAnswer(p *peer, m Message) {
 	f := &p.flow
-	done := f.answer(r.now, m.SentAt)
+	done := f.answer(r.now, m.SentAt, m.Slots)
 	r.noteCaughtUp(p)
 	if done == nil {
 		return
@@ -497,16 +504,13 @@ func (r *Replica) noteAnswer(p *peer, m Message) {
 	// Refused is what is too far above what it misses: that is kept for when it
 	// has caught up.
 	f.behind = f.behind || !m.Granted
-	if m.Granted && p.chosen < f.backlog.skipped {
-		r.goBack(p)
-	}
 	for _, d := range done {
 		if k := d.slots; len(m.Slots) >= k && k > 0 && m.Slots[0] == d.first && m.Slots[k-1] == d.last {
 			m.Slots = m.Slots[k:] // answered as it was sent, which is the normal case
 			continue
 		}
-		if m.Granted && d.first <= r.chosen && d.last > p.chosen && !slices.Contains(m.Slots, d.last) {
-			r.goBack(p)
+		if d.first <= r.chosen && !slices.Contains(m.Slots, d.last) {
+			f.backlog.missed = max(f.backlog.missed, min(d.last, r.chosen))
 		}
 		for s := max(d.first, r.chosen+1); s <= min(d.last, f.next-1); s++ {
 			if st := r.log.at(s); st != nil && st.ballot == r.ballot && !r.acked(st, p) {
@@ -514,6 +518,9 @@ func (r *Replica) noteAnswer(p *peer, m Message) {
 				break
 			}
 		}
+	}
+	if m.Granted && p.chosen < f.backlog.missed {
+		r.goBack(p)
 	}
 }
 
@@ -546,7 +553,11 @@ func (r *Replica) probeTimeout(p *peer) time.Duration {
 	if p.rtt == 0 && p.flow.lastRoundTrip == 0 {
 		return retransmitUnknown
 	}
-	return min(2*max(p.rtt, p.flow.lastRoundTrip)+retransmitMin, r.cfg.LeaseDuration)
+	timeout := min(2*max(p.rtt, p.flow.lastRoundTrip)+retransmitMin, r.cfg.LeaseDuration)
+	if p.flow.backlog.wide { // the slow answers of a bad spell must not keep the link idle after it
+		return min(timeout, p.flow.late()+catchUpTime)
+	}
+	return timeout
 }
 
 // tickFlow asks a follower that has not answered what became of the Accepts. A question

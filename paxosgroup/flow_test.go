@@ -219,7 +219,7 @@ func TestWindowFollowsTheLink(t *testing.T) {
 	w.rate = 0
 	healed := w.now
 	for w.rs[2].chosen+100 < w.rs[0].chosen || w.peer().Behind {
-		if load(10 * time.Millisecond); w.now > healed.Add(5*time.Second) {
+		if load(time.Millisecond); w.now > healed.Add(5*time.Second) {
 			t.Fatalf("not at full rate within 5 s: %+v, chosen up to %d of %d", w.peer(), w.rs[2].chosen, w.rs[0].chosen)
 		}
 	}

@@ -96,6 +96,7 @@ func (r *Replica) noteCommit(b Ballot, s Slot) {
 	}
 	if b != r.commitAt {
 		r.commitAt, r.commit = b, 0
+		r.fetch.served = 0 // a new leader is asked first, because only it can send a gap through its window
 	}
 	r.commit = max(r.commit, s)
 	r.learnCommitted()

@@ -234,8 +234,8 @@ const (
 	MsgReject       MessageKind = 7  // Ballot is promised, or a lease is honoured
 	MsgHeartbeat    MessageKind = 8  // lease request, Chosen; SentAt is echoed. SentAt 0: only Chosen, no lease, no ack. Transfer: Ballot's lease is released
 	MsgHeartbeatAck MessageKind = 9  // lease grant, the sender's Chosen and Applied
-	MsgFetch        MessageKind = 10 // send me chosen entries from Slot on, about BytesMax of them; 0 is as much as one sends
-	MsgLearn        MessageKind = 11 // chosen Entries from Slot on; Chosen of the sender
+	MsgFetch        MessageKind = 10 // send me chosen entries from Slot on, about BytesMax of them; 0 is as much as one sends. Granted: they may come in Accepts
+	MsgLearn        MessageKind = 11 // chosen Entries from Slot on; Chosen of the sender. Granted: none, because they come in Accepts
 	MsgTimeoutNow   MessageKind = 12 // campaign at once: leadership is handed to you
 	MsgNeedSnapshot MessageKind = 13 // what you fetch is below my base
 
