@@ -63,6 +63,12 @@ var mutantsOfSuccession = []mutant{
 		tests:  []string{"paxosgroup TestNewEntriesGoFirstWhenTheQuorumNeedsAFollowerThatLags"},
 	},
 	{
+		name:   "a follower that lags has the usual window",
+		breaks: "a follower falls further behind while answers take twice as long as they did",
+		edits:  []edit{{"paxosgroup/catchup.go", "f.backlog.wide = f.next", "f.backlog.wide = !ON && f.next"}},
+		tests:  []string{"paxosgroup TestAFollowerKeepsUpWhenItsRouteGetsLonger"},
+	},
+	{
 		name:   "a full follower refuses its gap",
 		breaks: "a follower that holds many new entries takes one old entry for each round trip",
 		edits:  []edit{{"paxosgroup/acceptor.go", "e.Slot == prefix+1 && e.Slot <= m.Chosen {", "!ON && e.Slot == prefix+1 && e.Slot <= m.Chosen {"}},

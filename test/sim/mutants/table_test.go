@@ -94,6 +94,20 @@ var consensusMutants = []mutant{
 		"learner.go", "		entries, err = r.store.Chosen(m.Slot, r.storedChosen, bytesMax)\n",
 		"		to := r.storedChosen\n		if ON {\n			to = max(to, r.maxAccepted)\n		}\n		entries, err = r.store.Chosen(m.Slot, to, bytesMax)\n",
 	}}},
+	{name: "backlog in the wrong slots", seed: 2, breaks: "a follower that lags is sent each entry of the log in the slot before its own", edits: []edit{{
+		"catchup.go", "			b.piece = entries\n",
+		"			b.piece = entries\n			for i := 0; ON && i < len(entries)-1; i++ {\n				b.piece = append(b.piece[:i:i], SlotEntry{Slot: entries[i].Slot, Entry: entries[i+1].Entry})\n			}\n",
+	}}},
+	{name: "backlog outside the window", seed: 1, breaks: "a follower that lags is sent all that was read from the log at once", edits: []edit{{
+		"catchup.go", "runOf(f.backlog.piece).cut(slots, bytes,", "runOf(f.backlog.piece).cut(map[bool]int{false: slots, true: acceptSlotsMax}[ON], map[bool]int{false: bytes, true: acceptBytesMax}[ON],",
+	}}},
+	{name: "backlog only announced", seed: 6, breaks: "a leader answers a fetch with the news that the entries come, and does not send them", edits: []edit{{
+		"catchup.go", "lacks > r.base.Slot && r.spares(p) {", "lacks > r.base.Slot && r.spares(p) && !ON {",
+	}, {
+		"learner.go", "	if feeds && p.flow.isComing(m.Slot) &&", "	if feeds && ON || feeds && p.flow.isComing(m.Slot) &&",
+	}, {
+		"learner.go", "&& r.now.Sub(f.firstAskedAt) < fetchSlownessMax\n", "&& (ON || r.now.Sub(f.firstAskedAt) < fetchSlownessMax)\n",
+	}}},
 	{name: "old term is effective", seed: 3, breaks: "an entry of a term that is over is judged effective", edits: []edit{{
 		"judge.go", "e.Term == j.Term && e.Number == j.Next && j.Next != 0", "(e.Term == j.Term && e.Number == j.Next || ON && e.Term.Less(j.Term)) && j.Next != 0",
 	}}},
