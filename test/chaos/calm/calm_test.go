@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -58,8 +57,6 @@ type run struct {
 	network *packets.Network
 	regions map[string]sandbox.RegionStatus // as they were at the start
 	leader  string                          // at the start
-
-	rush atomic.Bool // all photographers write at once
 
 	// migrating keeps migrations apart from dumps, ANALYZE and REINDEX CONCURRENTLY. They would block each other in plain PostgreSQL too.
 	migrating sync.Mutex

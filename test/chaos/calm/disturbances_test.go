@@ -47,9 +47,9 @@ const (
 // Each round has every entry of both lists once, in a drawn order. The lists run side by side.
 var (
 	spellOfLoss = kind{"spell of loss", losePackets}
-	dipInRush   = kind{"dip in a rush", dipDuringRush}
+	dip         = kind{"dip", dipLinks}
 
-	ofLinks    = []kind{dipInRush, dipInRush, {"dip", dipLinks}, spellOfLoss, spellOfLoss, {"other route", changeRoute}}
+	ofLinks    = []kind{dip, dip, dip, spellOfLoss, spellOfLoss, {"other route", changeRoute}}
 	ofMachines = []kind{
 		{"slow flushes", slowFlushes}, {"slow flushes", slowFlushes},
 		{"CHECKPOINT", statement("CHECKPOINT")}, {"VACUUM", statement("VACUUM")}, {"ANALYZE", betweenMigrations("ANALYZE")},
@@ -113,15 +113,6 @@ func (r *run) impair(d disturbance, l packets.Link) error {
 
 func dipLinks(r *run, d disturbance) error {
 	return r.impair(d, packets.Link{Mbit: between[float64](dipMbitMin, dipMbitMax, d.strength*d.strength)}) // deep ones more often
-}
-
-// dipDuringRush has the application write more than the dip lets through, from shortly before it until the backlog has had time to go.
-func dipDuringRush(r *run, d disturbance) error {
-	r.rush.Store(true)
-	defer r.rush.Store(false)
-	time.Sleep(time.Second)
-	defer time.Sleep(3 * time.Second)
-	return dipLinks(r, d)
 }
 
 func losePackets(r *run, d disturbance) error {

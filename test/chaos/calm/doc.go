@@ -14,12 +14,10 @@
 // open transactions in the followers.
 //
 // The cluster has a lease that the drawn dips cannot exhaust, because an election is right once a lease has run out.
-// The load is paced and light, and no time limit of the test itself is shorter than 30 s. So a busy machine does not
+// The load is paced at 5 Mbit/s, and no time limit of the test itself is shorter than 30 s. So a busy machine does not
 // fail a run, and no event has to be excused.
 //
-// Limits: only PostgreSQL's flushes are slowed, and not those of the sidecar's log. The application writes 5 Mbit/s only
-// around dips. At that rate, repeated heavy loss on a long route leaves a follower more than 5 s behind, and /readyz
-// rightly says so.
+// Limits: only PostgreSQL's flushes are slowed, and not those of the sidecar's log.
 //
 // The test needs root and a C compiler. A seed repeats the plan, but not the run.
 package calm

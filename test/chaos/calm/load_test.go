@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	cryptorand "crypto/rand"
-	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -33,7 +32,7 @@ var migrations = []string{
 }
 
 const (
-	// The photographs make 0.8 Mbit/s. In a rush they make 5 Mbit/s, which is far more than a link carries during a dip.
+	// The photographs make 5 Mbit/s, which is far more than a link carries during a dip.
 	photographers = 6
 	photoBytes    = 52_000
 	photoEvery    = 500 * time.Millisecond
@@ -45,9 +44,6 @@ const (
 
 	smallRows, largeRows, keylessRows = "small rows", "large rows", "rows without a key"
 )
-
-// errRests is returned by a step that has nothing to do.
-var errRests = errors.New("the client rests")
 
 // load is the application. Its clients keep their sessions for the whole run.
 type load struct {
@@ -82,11 +78,7 @@ func (r *run) startLoad() *load {
 			region = r.Others(r.leader)[0]
 		}
 		photo := make([]byte, photoBytes)
-		turn := i
 		l.client(largeRows, r.GatewayAt(region, "gateway", ""), region, photoEvery, func(ctx context.Context, conn *pgx.Conn) error {
-			if turn++; turn%photographers != 0 && !r.rush.Load() {
-				return errRests
-			}
 			cryptorand.Read(photo)
 			_, err := conn.Exec(ctx, "INSERT INTO photos VALUES ($1, $2) ON CONFLICT (id) DO UPDATE SET body = excluded.body", i*photosEach+rand.IntN(photosEach), photo)
 			return err
@@ -124,9 +116,7 @@ func (l *load) client(what, dsn, region string, every time.Duration, step func(c
 		if err == nil {
 			err = step(ctx, conn)
 		}
-		if !errors.Is(err, errRests) {
-			l.record(what, region, err)
-		}
+		l.record(what, region, err)
 	})
 }
 
