@@ -84,9 +84,11 @@ bench-failover: setup build ## failover, transfer and repair times
 	deploy/setup.sh pgbouncer
 	go run ./test/bench -only '^(failover|kept|idlesessions|manytables|availability|repair)$$' -kills $(KILLS) -plot $(if $(filter 1,$(SHORT)),bin,docs)/availability.svg
 
-# How fast a follower applies a backlog, beside native logical replication.
-bench-replay: setup build ## replay beside native logical replication; migrations beside a physical standby
+# How fast a follower applies a backlog, and how far a distant one falls behind. The latter needs root.
+bench-replay: setup build ## replay beside native logical replication; migrations and lag beside a physical standby
 	go run ./test/bench -only '^(replay|migration)$$'
+	deploy/setup.sh iproute2
+	go run ./test/bench -only '^catchup$$'
 
 # Bulk statements with 6 million rows, without and with delays between the regions; 100 GB of disk. SHORT=1: 150 000 rows, without delays.
 bench-jobs: setup build ## what bulk statements cost other commits, beside a physical standby

@@ -121,7 +121,7 @@ func run(ctx context.Context) (err error) {
 	if short {
 		usual = "^(local|wan|besideshard)$"
 	}
-	only := flag.String("only", usual, "run the parts whose name matches; also cores, flexible, seed, fence, ddl, distant, logical, least, shards, manyshards, manyclients, memory, traffic, hot, tpcc, bulk, large, sequences, restore, tls, replay, orm, slowdisk, burst, sizing, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, idlesessions, manytables, databases, neighbours, near, network, tail, flush, transfer, availability, repair, backup, against, againstreplay")
+	only := flag.String("only", usual, "run the parts whose name matches; also cores, flexible, seed, fence, ddl, distant, logical, least, shards, manyshards, manyclients, memory, traffic, hot, tpcc, bulk, large, sequences, restore, tls, replay, catchup, orm, slowdisk, burst, sizing, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, idlesessions, manytables, databases, neighbours, near, network, tail, flush, transfer, availability, repair, backup, against, againstreplay")
 	kills := flag.Int("kills", 0, "how often the leader is killed; 0: as planned")
 	databases := flag.Int("databases", 0, "how many databases the cluster of part databases has; 0: as planned")
 	jobRows := flag.Int("job-rows", 0, "how many rows the bulk statements of part jobs write; 0: as planned")
@@ -157,7 +157,7 @@ func run(ctx context.Context) (err error) {
 	if b.only, err = regexp.Compile(*only); err != nil {
 		return fmt.Errorf("-only: %w", err)
 	}
-	if b.only.MatchString("network") || b.only.MatchString("tail") {
+	if b.only.MatchString("network") || b.only.MatchString("tail") || b.only.MatchString("catchup") {
 		if err := packets.Isolate(); err != nil {
 			return err
 		}
@@ -218,6 +218,7 @@ func run(ctx context.Context) (err error) {
 		{"sequences", b.sequences},
 		{"tls", b.tls},
 		{"replay", b.replay},
+		{"catchup", b.catchUp},
 		{"orm", b.orm},
 		{"slowdisk", b.slowDisk},
 		{"burst", b.burst},
