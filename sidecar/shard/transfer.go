@@ -90,10 +90,10 @@ func (tr *Transfers) Transfer(ctx context.Context, to, why string, how admin.Tra
 		leads := tr.shard.view.term.region
 		tr.shard.mu.Unlock()
 		if leads == tr.shard.cfg.Region {
-			return admin.Pause{}, fmt.Errorf("%w, because region %s did not take writes: its log says why. Region %s leads again", admin.ErrNotTransferred, to, leads)
+			return admin.Pause{}, fmt.Errorf("%w, because region %s did not take writes: %s. Region %s leads again", admin.ErrNotTransferred, to, tr.whyGaveUp(to), leads)
 		}
 		if leads != to {
-			return admin.Pause{}, fmt.Errorf("leadership was handed to region %s, which did not take writes, and region %s leads now: the log of %[1]s says why", to, leads)
+			return admin.Pause{}, fmt.Errorf("leadership was handed to region %s, which did not take writes, and region %s leads now: %s", to, leads, tr.whyGaveUp(to))
 		}
 		select {
 		case <-time.After(WritableEvery):
@@ -101,6 +101,15 @@ func (tr *Transfers) Transfer(ctx context.Context, to, why string, how admin.Tra
 			return admin.Pause{}, fmt.Errorf("leadership was handed to region %s, which does not take writes yet: %w", to, ctx.Err())
 		}
 	}
+}
+
+// whyGaveUp returns the reason with which a region has stepped down. Its HEALTH may have shown that for a moment only.
+func (tr *Transfers) whyGaveUp(region string) string {
+	st := tr.shard.group.Status()
+	if e := st.Ended; e.Reason != "" && st.Membership.RegionOf(e.Ballot.Replica) == region {
+		return tr.shard.movedBecause(st)
+	}
+	return "the log of " + region + " says why"
 }
 
 // pausedError is the failure of a transfer that has held new transactions. To repeat it would hold them again.

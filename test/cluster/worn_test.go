@@ -84,14 +84,9 @@ func TestLeaderWhoseFenceRefuses(t *testing.T) {
 	c.AwaitEqual()
 	broken := c.other(leader)
 	c.Exec(broken, "SET synchronous_commit = local", "UPDATE pg_proc SET prosrc = 'BEGIN RETURN NULL; END' WHERE oid = 'quorate.admit'::regproc")
-	out, _ := c.Paxosctl("leader", "transfer", "--to", broken) // which may fail, or see the election
-	t.Log(out)
-	c.Eventually(time.Minute, "the cause in the status", func(context.Context) error {
-		if out, _ := c.Paxosctl("status"); !strings.Contains(out, "the fence stays closed") {
-			return errors.New(out)
-		}
-		return nil
-	})
+	if out, err := c.Paxosctl("leader", "transfer", "--to", broken); err == nil || !strings.Contains(out, "the fence stays closed") {
+		t.Errorf("the transfer must fail, and name the cause: %v: %s", err, out)
+	}
 	c.Exec(c.Leader(c.Others(broken)...), "INSERT INTO orders DEFAULT VALUES")
 }
 
