@@ -177,11 +177,21 @@ on "$(leader 1)" "sudo -u postgres psql -q app -c \"CREATE ROLE app LOGIN PASSWO
 write() { for n; do on "$n" 'setsid /root/writer.sh >>/root/writer.log 2>&1 </dev/null &'; done; }
 write 1 2 3
 
+say "change the superuser's password twice"
+superuser_logs_in() { on "$1" "psql -qAtX postgres://postgres:$2@127.0.0.1:5432/app -c 'SELECT 1'"; }
+for password in old new; do
+	on "$(leader 1)" "sudo -u postgres psql -q app -c \"ALTER ROLE postgres PASSWORD '$password'\""
+done
+
 start 4
 follow 'One more region' 2
 regions=4
 until_true 60 "the cluster is healthy" healthy 4
 write 4
+for n in 1 2 3 4; do
+	superuser_logs_in $n new >/dev/null || fail "machine $n refuses the superuser's new password"
+	! superuser_logs_in $n old >/dev/null 2>&1 || fail "machine $n accepts the superuser's old password"
+done
 
 at=$(leader 1)
 say "drain and restart the leader, machine $at"
@@ -239,8 +249,11 @@ on 1 'paxosctl verify' | tail -1
 page=docs/guides/second-application.md
 follow 'A second cluster on the same machines' 3
 until_true 60 "the second cluster is healthy" shop_is_healthy 1
-on 1 "sudo -u postgres psql -q -p 5433 app -c \"CREATE ROLE shop LOGIN PASSWORD 'secret'\" -c 'GRANT CREATE ON SCHEMA public TO shop'"
 shop() { on "$1" "psql -qAtX postgres://shop:secret@10.$1.0.5:7484/app -c '$2'"; }
+on 1 "sudo -u postgres psql -q -p 5433 app -c \"CREATE ROLE shop LOGIN PASSWORD 'secret'\" -c 'GRANT CREATE ON SCHEMA public TO shop'"
+[[ $(shop 2 'SELECT 1' 2>&1) = *'no pg_hba.conf entry'* ]] || fail "a new cluster admits a client without a line in pg_hba.conf"
+admit=$(section 'A second cluster on the same machines' | sed -n '/^```sh/,/^```$/p' | grep -v '^```')
+for n in 1 2 3; do on $n "set -e; ${admit/10.9.0.0\/24/10.0.0.0/8}"; done
 until_true 60 "machine 2 has the role" shop 2 'CREATE TABLE orders AS SELECT 42 AS id'
 
 say "both clusters come back with their machine"
@@ -249,6 +262,11 @@ start 1
 until_true 60 "the second cluster is healthy" shop_is_healthy 1
 until_true 60 "the cluster is healthy" healthy 1
 [ "$(shop 1 'TABLE orders')" = 42 ] || fail "the second cluster has lost its row"
+
+say "the package is refused beside a file that has not decided on pg_hba.conf"
+on 1 'sed -i.decided /^enforce_pg_hba/d /etc/quorate/region.yaml'
+! refusal=$(on 1 'dpkg --install quorate_*.deb' 2>&1) && [[ $refusal = *enforce_pg_hba* ]] || fail "no refusal: $refusal"
+on 1 'mv /etc/quorate/region.yaml.decided /etc/quorate/region.yaml'
 
 say "an upgrade of the package restarts nothing"
 sidecars() { on "$1" 'systemctl show --property MainPID --value quorate quorate@shop'; }
