@@ -24,6 +24,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"quorate/deploy/sandbox/postgres"
+	"quorate/sidecar/host/config"
 	"quorate/sidecar/status/admin"
 )
 
@@ -132,11 +133,12 @@ func (r *region) writeConfig(d *Description, binDir, otlp string) error {
 	if d.Phase2 != 0 {
 		consensus["phase2_quorum"] = d.Phase2
 	}
+	server := map[string]any{"dsn": r.sidecarDSN("postgres"), "bin_dir": binDir, "scratch_databases": config.DevelopmentScratch()}
 	settings := map[string]any{
 		"cluster":          d.Cluster,
 		"region":           r.Name,
 		"data_dir":         r.sidecarData(),
-		"postgres":         map[string]any{"dsn": r.sidecarDSN("postgres"), "bin_dir": binDir},
+		"postgres":         server,
 		"listen":           listen,
 		"regions":          regions,
 		"preferred_leader": d.Regions[0].Name,
@@ -158,7 +160,7 @@ func (r *region) writeConfig(d *Description, binDir, otlp string) error {
 		settings["backup"] = section
 	}
 	if d.OrdinaryRole {
-		settings["postgres"] = map[string]any{"dsn": r.sidecarDSN(sidecarRole), "superuser": "postgres", "bin_dir": binDir}
+		server["dsn"], server["superuser"] = r.sidecarDSN(sidecarRole), "postgres"
 	}
 	if d.DurabilityRegions != nil {
 		settings["durability_regions"] = *d.DurabilityRegions

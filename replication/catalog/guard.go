@@ -66,22 +66,25 @@ type neighbour struct {
 	guarded   bool // by this version
 	holds     bool // permanent tables
 	open      bool // and some of them take writes
+	scratch   bool // by its name, or because it is kept
+	kept      bool // see Neighbour
 	forgotten bool // see Neighbour
 }
 
-// Neighbour is a database beside the replicated one that holds tables, or could not be entered.
+// Neighbour is a database beside the replicated one that holds tables, is kept, or could not be entered.
 type Neighbour struct {
 	Name      string
 	Closed    bool  // its tables take no writes
 	Forgotten bool  // it is a scratch database, and more than a day old
+	Kept      bool  // it stays a scratch database, although no pattern matches its name any more
 	Err       error // why it could not be entered
 }
 
-// Neighbours lists them, scratch databases only if they are forgotten, and changes nothing.
+// Neighbours lists them, scratch databases only if they are forgotten or kept, and changes nothing.
 func Neighbours(ctx context.Context, conn *pgx.Conn, replicated string, scratch Scratch) ([]Neighbour, error) {
 	return listNeighbours(ctx, conn, replicated, false, nil, func(ctx context.Context, name string, _ bool, other *pgx.Conn) (neighbour, error) {
-		found, err := look(ctx, other, replicated, scratch)
-		if found.holds && err == nil && scratch.Matches(name) {
+		found, err := look(ctx, other, name, replicated, scratch)
+		if found.holds && err == nil && found.scratch && !found.kept {
 			found.forgotten, err = isOld(ctx, other)
 			found.holds = found.forgotten
 		}
@@ -93,8 +96,8 @@ func listNeighbours(ctx context.Context, conn *pgx.Conn, replicated string, temp
 	visit func(ctx context.Context, name string, template bool, other *pgx.Conn) (neighbour, error)) (all []Neighbour, err error) {
 	err = eachNeighbour(ctx, conn, replicated, templates, local, func(ctx context.Context, name string, template bool, other *pgx.Conn) error {
 		found, err := visit(ctx, name, template, other)
-		if found.holds && !template && err == nil {
-			all = append(all, Neighbour{Name: name, Closed: found.guarded && !found.open, Forgotten: found.forgotten})
+		if (found.kept || found.holds && !template) && err == nil {
+			all = append(all, Neighbour{Name: name, Closed: found.guarded && !found.open, Forgotten: found.forgotten, Kept: found.kept})
 		}
 		return err
 	}, func(name string, err error) { all = append(all, Neighbour{Name: name, Err: err}) })
@@ -103,7 +106,7 @@ func listNeighbours(ctx context.Context, conn *pgx.Conn, replicated string, temp
 
 // GuardNeighbours puts the guard into all databases of the server but the replicated one,
 // where it is missing, and closes the tables that it finds there to writes. It ends the
-// sessions that are writing to them. It returns the neighbours that are no scratch databases,
+// sessions that are writing to them. It returns the neighbours whose names match no pattern of scratch,
 // and waits for no confirmation of a commit. Templates are left out unless the caller asks for
 // them: CREATE DATABASE waits for sessions with its template. So is a database for which local reports false,
 // because it is about to be replicated.
@@ -113,7 +116,7 @@ func GuardNeighbours(ctx context.Context, conn *pgx.Conn, replicated string, scr
 			return neighbour{}, err
 		}
 		found, err := guard(ctx, conn, other, name, replicated, scratch, template)
-		found.holds = found.holds && !scratch.Matches(name)
+		found.holds = found.holds && !found.scratch
 		return found, err
 	})
 }
@@ -121,14 +124,14 @@ func GuardNeighbours(ctx context.Context, conn *pgx.Conn, replicated string, scr
 // guard brings the guard of one database up to date. What a template or a scratch database holds
 // is left as it is.
 func guard(ctx context.Context, conn, other *pgx.Conn, name, replicated string, scratch Scratch, template bool) (neighbour, error) {
-	found, err := look(ctx, other, replicated, scratch)
+	found, err := look(ctx, other, name, replicated, scratch)
 	if err != nil {
 		return found, err
 	}
 	if !found.guarded {
 		err := beside(ctx, other, func(tx pgx.Tx) error {
 			if _, err := tx.Exec(ctx, "SELECT set_config('quorate.replicated', $1, true), set_config('quorate.guard', $2, true), set_config('quorate.scratch', $3, true)",
-				replicated, guardVersion, scratch.expression()); err != nil {
+				replicated, guardVersion, scratch.expressionFor(name, found.kept)); err != nil {
 				return err
 			}
 			_, err := tx.Exec(ctx, guardSQL)
@@ -137,11 +140,11 @@ func guard(ctx context.Context, conn, other *pgx.Conn, name, replicated string, 
 		if err != nil {
 			return found, fmt.Errorf("install the guard: %w", err)
 		}
-		if found, err = look(ctx, other, replicated, scratch); err != nil { // a table may have been made meanwhile
+		if found, err = look(ctx, other, name, replicated, scratch); err != nil { // a table may have been made meanwhile
 			return found, err
 		}
 	}
-	if scratch.Matches(name) {
+	if found.scratch {
 		return found, nil
 	}
 	if name == "postgres" { // scripts that drop a database run there
@@ -172,10 +175,16 @@ func guard(ctx context.Context, conn, other *pgx.Conn, name, replicated string, 
 }
 
 // look finds out what a database has.
-func look(ctx context.Context, conn *pgx.Conn, replicated string, scratch Scratch) (n neighbour, err error) {
+func look(ctx context.Context, conn *pgx.Conn, name, replicated string, scratch Scratch) (n neighbour, err error) {
+	if n.scratch = scratch.Matches(name); !n.scratch && !AlwaysLocal(name, nil) {
+		if n.kept, err = isExempt(ctx, conn); err != nil {
+			return n, err
+		}
+		n.scratch = n.kept
+	}
 	err = conn.QueryRow(ctx, `SELECT (SELECT count(*) = 2 FROM pg_event_trigger e JOIN pg_proc p ON p.oid = e.evtfoid
 			WHERE e.evtname IN ('quorate_guard', 'quorate_guard_rewrite') AND e.evtenabled = 'A' AND p.proconfig @> $1),
-		EXISTS (SELECT`+permanentTables+`), EXISTS (SELECT`+openTables+`)`, []string{"quorate.replicated=" + replicated, "quorate.guard=" + guardVersion, "quorate.scratch=" + scratch.expression()}).Scan(&n.guarded, &n.holds, &n.open)
+		EXISTS (SELECT`+permanentTables+`), EXISTS (SELECT`+openTables+`)`, []string{"quorate.replicated=" + replicated, "quorate.guard=" + guardVersion, "quorate.scratch=" + scratch.expressionFor(name, n.kept)}).Scan(&n.guarded, &n.holds, &n.open)
 	return n, err
 }
 

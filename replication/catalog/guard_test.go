@@ -182,3 +182,27 @@ func problemNames(t *testing.T, problems []preflight.Problem, fatal bool) []stri
 	slices.Sort(names)
 	return names
 }
+
+// A scratch database stays one when its pattern is removed. A copy of it, or another name for it, is an ordinary local database.
+func TestScratchDatabaseIsKept(t *testing.T) {
+	s, own := guarded(t)
+	postgrestest.Exec(t, own, "CREATE DATABASE blood_test")
+	if _, err := catalog.GuardNeighbours(ctx(t), own, "app", catalog.Scratch{"*_test"}, true); err != nil {
+		t.Fatal(err)
+	}
+	kept := postgrestest.Connect(t, s, "blood_test")
+	postgrestest.Exec(t, kept, "CREATE TABLE results (id int)")
+	for range 2 {
+		found, err := catalog.Neighbours(ctx(t), own, "app", nil)
+		if problems := preflight.NeighbourProblems(found, "app"); err != nil || len(problems) != 1 || problems[0].Fatal || !strings.Contains(problems[0].Mend, "database replicate") {
+			t.Errorf("%v, %v", problems, err)
+		}
+		guard(t, own)
+		postgrestest.Exec(t, kept, "INSERT INTO results VALUES (1)", "CREATE TABLE more ()", "DROP TABLE more")
+	}
+	kept.Close(ctx(t))
+	postgrestest.Exec(t, own, "CREATE DATABASE copy_test TEMPLATE blood_test", "CREATE DATABASE new_test", "ALTER DATABASE blood_test RENAME TO other_test")
+	for _, name := range []string{"copy_test", "new_test", "other_test"} {
+		refused(t, postgrestest.Connect(t, s, name), "0A000", "CREATE TABLE more ()")
+	}
+}

@@ -26,7 +26,10 @@ func NeighbourProblems(neighbours []catalog.Neighbour, replicated string) (probl
 			}
 		case n.Forgotten:
 			p.Name, p.Text = "scratch_databases", fmt.Sprintf("scratch database %s holds tables and is more than a day old: no other region has it", n.Name)
-			p.Mend = "move what must stay to another server, then " + dropLocal(n.Name)
+			p.Mend = "to keep it, give it a name that postgres.scratch_databases does not match, and run paxosctl database replicate; otherwise " + dropLocal(n.Name)
+		case n.Kept:
+			p.Name, p.Text = "scratch_databases", fmt.Sprintf("database %s is still a scratch database, because postgres.scratch_databases has matched its name before: no other region has it", n.Name)
+			p.Mend = "paxosctl database replicate -- " + quoted(n.Name) + " # while this region leads; or drop it"
 		case n.Closed:
 			p.Text = fmt.Sprintf("database %s on this server holds tables, which are closed to writes because it is local and not replicated", n.Name)
 			p.Mend = "paxosctl database replicate -- " + quoted(n.Name) + " # while this region leads; or save it with pg_dump, and drop it"

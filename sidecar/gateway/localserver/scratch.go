@@ -14,7 +14,7 @@ var errScratchStays = refusal.New(refusal.CodeNotSupported, "its database is a s
 
 // scratch reports whether a client asks for a scratch database, which takes writes and is not replicated.
 func (a *localAttempt) scratch() bool {
-	return !a.target.replicated && !pgwire.IsReplication(a.request.Parameters) && a.local.db.Scratch().Matches(a.target.name)
+	return !a.target.replicated && !pgwire.IsReplication(a.request.Parameters) && a.local.db.IsScratch(a.target.name)
 }
 
 // scratchWarning tells a client that what it writes there is promised less than elsewhere.

@@ -128,12 +128,17 @@ type Postgres struct {
 	IntendedDifferences []string `yaml:"intended_differences,omitempty"`
 }
 
-// Scratch returns ScratchDatabases or their default: the names that Prisma, Django and Rails choose.
+// Scratch returns ScratchDatabases or their default, which matches no name that a person would give a database.
 func (p Postgres) Scratch() []string {
 	if p.ScratchDatabases == nil {
-		return []string{"prisma_migrate_shadow_db_*", "*_shadow", "test_*", "*_test"}
+		return []string{"prisma_migrate_shadow_db_*"}
 	}
 	return p.ScratchDatabases
+}
+
+// DevelopmentScratch returns patterns for a server without real data. They also match the test databases of Django and Rails.
+func DevelopmentScratch() []string {
+	return append(Postgres{}.Scratch(), "*_shadow", "test_*", "*_test")
 }
 
 // Listen is the set of addresses, as host:port, at which the sidecar serves.

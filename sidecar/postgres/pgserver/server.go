@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -60,6 +61,7 @@ type common struct {
 	answered   atomic.Pointer[time.Time] // see Answered
 	urgency    atomic.Pointer[Urgency]   // see HurryFor
 	slowLogins atomic.Int32              // see watchLogin
+	kept       sync.Map                  // has the names of the scratch databases that no pattern matches; see catalog.Neighbour
 	passed     atomic.Int64              // start time of the checkpointer for which PassLostIDs has run, in Unix microseconds
 
 	waits   waits            // see Activity
@@ -216,6 +218,22 @@ func (db *Server) Problems(ctx context.Context, conn *pgx.Conn, o preflight.Chec
 // Scratch names the other databases that may hold tables.
 func (db *Server) Scratch() catalog.Scratch { return db.cfg.Postgres.Scratch() }
 
+// IsScratch reports whether a local database is a scratch database.
+func (db *Server) IsScratch(name string) bool {
+	_, kept := db.kept.Load(name)
+	return kept || db.Scratch().Matches(name)
+}
+
+// WasScratch reports whether a database has been a scratch database under earlier patterns, and so stays one. A database
+// that cannot be entered counts if its name suggests that. conn leads to any other database.
+func (db *Server) WasScratch(ctx context.Context, conn *pgx.Conn, name string) bool {
+	was, err := catalog.WasScratch(ctx, conn, name)
+	if was {
+		db.kept.Store(name, true)
+	}
+	return was || err != nil && catalog.Scratch(config.DevelopmentScratch()).Matches(name)
+}
+
 // Guard keeps permanent tables out of the server's other databases, which are not replicated.
 // It returns what an operator must know of them. See catalog.GuardNeighbours.
 func (db *Server) Guard(ctx context.Context, templates bool, local func(name string) bool) ([]preflight.Problem, error) {
@@ -225,7 +243,20 @@ func (db *Server) Guard(ctx context.Context, templates bool, local func(name str
 	}
 	defer pgsession.Close(conn)
 	found, err := catalog.GuardNeighbours(ctx, conn, db.base.Database, db.Scratch(), templates, local)
+	db.noteKept(found)
+	found = slices.DeleteFunc(found, func(n catalog.Neighbour) bool { return n.Kept }) // only Problems reports scratch databases
 	return preflight.NeighbourProblems(found, db.base.Database), err
+}
+
+// noteKept remembers the scratch databases that only their guards know as such.
+func (db *Server) noteKept(found []catalog.Neighbour) {
+	for _, n := range found {
+		if n.Kept {
+			db.kept.Store(n.Name, true)
+		} else if n.Err == nil {
+			db.kept.Delete(n.Name)
+		}
+	}
 }
 
 // UnfitError is a problem with the server that an operator must fix.

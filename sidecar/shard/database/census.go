@@ -86,6 +86,9 @@ func (s *Set) survey(ctx context.Context, first *catalog.Committed) (v survey, e
 		case p.Name == s.cfg.Server.DatabaseName() || v.IsFurther(p.OID) || catalog.AlwaysLocal(p.Name, s.cfg.Server.Scratch()):
 		case p.Locked || slices.Contains(s.due.known, p.OID) || !s.local.known() && len(v.creator(p)) == 0: // a local one under a new name, or from before the log level
 			local = append(local, p.Name)
+		case s.due.known == nil && len(v.creator(p)) == 0 && !s.unanswered.has(unansweredKey(p)) && s.cfg.Server.WasScratch(ctx, first.Exporter, p.Name):
+			// The patterns change only at a start, so only the first survey asks.
+			local = append(local, p.Name)
 		default:
 			v.unknown = append(v.unknown, p)
 			continue

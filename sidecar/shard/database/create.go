@@ -30,6 +30,8 @@ const (
 	templateBytesMax = 64 << 20
 	// createWithin bounds the installation of Quorate in a new database, and the taking of its image.
 	createWithin = time.Minute
+
+	scratchHint = "Databases for tests do not count if postgres.scratch_databases matches their names."
 )
 
 // Creation describes a CREATE DATABASE. Empty options have PostgreSQL's defaults.
@@ -93,9 +95,9 @@ func (s *Set) fits(ctx context.Context, first *pgx.Conn, p catalog.PresentDataba
 	case err != nil || 1+len(records) < most:
 		return err
 	case setting == "":
-		return refusal("54000", "Drop a database, or make another cluster.", "cannot replicate database %q: a cluster has at most %d databases", p.Name, most)
+		return refusal("54000", "Drop a database, or make another cluster. "+scratchHint, "cannot replicate database %q: a cluster has at most %d databases", p.Name, most)
 	}
-	return refusal("53400", fmt.Sprintf("Raise %s in every region. A cluster has at most %d databases.", setting, preflight.DatabasesLimit),
+	return refusal("53400", fmt.Sprintf("Raise %s in every region. A cluster has at most %d databases. %s", setting, preflight.DatabasesLimit, scratchHint),
 		"cannot replicate database %q: the setting %s allows %d databases", p.Name, setting, most)
 }
 
