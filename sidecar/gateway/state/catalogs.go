@@ -86,9 +86,12 @@ const routineRows = `
 	UNION ALL SELECT 'depends', ` + routine + `, '', d.refobjid::pg_catalog.text FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_proc p ON p.oid = d.objid
 		WHERE d.classid = 'pg_catalog.pg_proc'::pg_catalog.regclass AND d.refclassid = d.classid`
 
-// tableRows lists the tables where a write may fire a trigger. The detail is a routine of the table's own trigger, or another
-// such table that the write may reach: a partition or a child, a table whose foreign key has an action, or one in a view or
-// a rule. A table's number begins with tablePrefix.
+// foreignServer stands in tableRows where a foreign table would have the routine of a trigger.
+const foreignServer = "foreign"
+
+// tableRows lists the tables where a write may fire a trigger or reach a foreign server. The detail is a routine of the table's
+// own trigger, or another such table that the write may reach: a partition or a child, a table whose foreign key has an action,
+// or one in a view or a rule. A table's number begins with tablePrefix.
 const tableRows = `
 	UNION ALL SELECT 'table', pg_catalog.concat('` + tablePrefix + `', c.oid), c.relname::pg_catalog.text, '', f.runs FROM (
 		WITH RECURSIVE passes (written, reached) AS MATERIALIZED (
@@ -99,6 +102,7 @@ const tableRows = `
 		fires (written, runs) AS (
 			SELECT t.tgrelid, d.refobjid::pg_catalog.text FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_depend d ON d.classid = 'pg_catalog.pg_trigger'::pg_catalog.regclass AND d.objid = t.oid
 				WHERE NOT t.tgisinternal AND d.refclassid = 'pg_catalog.pg_proc'::pg_catalog.regclass
+			UNION SELECT ftrelid, '` + foreignServer + `' FROM pg_catalog.pg_foreign_table
 			UNION SELECT p.written, pg_catalog.concat('` + tablePrefix + `', p.reached) FROM fires f JOIN passes p ON p.reached = f.written)
 		TABLE fires) f JOIN pg_catalog.pg_class c ON c.oid = f.written`
 

@@ -26,6 +26,7 @@ type Survey struct {
 	listeners    objects // may run LISTEN or UNLISTEN
 	lockers      objects // may take an advisory lock for the transaction
 	levelSetters objects // may change routing.ReadSetting
+	foreign      objects // may write to a foreign table, or use dblink
 
 	written      []string // see WrittenChangers
 	seesProtocol bool     // see SeesProtocol
@@ -40,7 +41,7 @@ type objects struct {
 	unasked  []string // descriptions of those that run without being named, as a view or a default does
 }
 
-// table is one where a write may fire a trigger that runs a routine.
+// table is one where a write may fire a trigger that runs a routine. Without a routine, the write itself has the effect.
 type table struct{ name, routine string }
 
 func (t table) compare(other table) int { return strings.Compare(t.name, other.name) }
@@ -83,6 +84,7 @@ func takeSurvey(ask Asker, statement string) (*Survey, error) {
 	g.addCallers(&s.localSetters, f.localSetters, false)
 	g.addCallers(&s.listeners, f.listeners, false)
 	g.addCallers(&s.levelSetters, f.levelSetters, false)
+	g.addCallers(&s.foreign, append(f.linkers, g.dependents[foreignServer]...), true)
 	g.addCallers(&s.lockers, f.lockers, false) // a client relies on no lock that it has not asked for
 	return new(*s), nil                        // without the rest of the findings
 }
@@ -111,7 +113,7 @@ type findings struct {
 	routines  *callGraph
 	snapshots snapshotUses
 
-	changers, compiled, weakeners, setters, localSetters, listeners, levelSetters, lockers []string
+	changers, compiled, weakeners, setters, localSetters, listeners, levelSetters, lockers, linkers []string
 }
 
 // take reads a row of askObjects.
@@ -134,7 +136,9 @@ func (f *findings) take(kind, oid, name, text, detail string) {
 	case "rules":
 		f.survey.seesProtocol = true
 	case "compiled":
-		f.compiled = append(f.compiled, oid)
+		if f.compiled = append(f.compiled, oid); strings.HasPrefix(name, "dblink") && name != "dblink_fdw_validator" {
+			f.linkers = append(f.linkers, oid)
+		}
 	case "depends", "table":
 		f.routines.dependents[detail] = append(f.routines.dependents[detail], oid)
 	case "refers":
@@ -203,6 +207,9 @@ func (o objects) firstUsed(calls *sqltext.Calls) string {
 		return "routine " + o.routines[i]
 	}
 	if i := slices.IndexFunc(o.tables, func(t table) bool { return calls.Writes(t.name) }); i >= 0 {
+		if o.tables[i].routine == "" {
+			return "a write to " + o.tables[i].name
+		}
 		return fmt.Sprintf("routine %s (of a trigger that a write to %s can fire)", o.tables[i].routine, o.tables[i].name)
 	}
 	return cmp.Or(o.unasked...)
@@ -216,6 +223,9 @@ func (s *Survey) Changer(calls *sqltext.Calls) string { return s.changers.firstU
 
 // Locker names a routine by which a session may have taken an advisory lock for a transaction; empty: none.
 func (s *Survey) Locker(calls *sqltext.Calls) string { return s.lockers.firstUsed(calls) }
+
+// ForeignWriter names what may have written to another server in a session; empty: nothing.
+func (s *Survey) ForeignWriter(calls *sqltext.Calls) string { return s.foreign.firstUsed(calls) }
 
 // SetsLevel reports whether a routine may have changed the level of a session's reads.
 func (s *Survey) SetsLevel(calls *sqltext.Calls) bool { return s.levelSetters.firstUsed(calls) != "" }

@@ -61,6 +61,8 @@ type Plan struct {
 	Unconfirmed bool
 	// Absent says that the log has no transaction of the open requests.
 	Absent bool
+	// Attempted says that the old server may have run a commit which the log lacks. A foreign server may have done its part.
+	Attempted bool
 	// Rest has the messages of that answer which the client lacks, for Deliver.
 	Rest string
 	// Reason says why the session ends.
@@ -126,17 +128,18 @@ func (t *Tracker) AfterLoss(f Findings) Plan {
 	case f.Untagged && (outside || ends):
 		return Plan{Reason: "the log has a change that its request may have made"}
 	case outside && contained && !o.answered && !t.mayBeCancelled() && (only == sqltext.Begin || !o.resent && (!f.Crashed || t.loss.terminated)):
-		return Plan{Action: Resend}
+		return Plan{Action: Resend, Attempted: ends || firstOf(commands) != sqltext.Begin}
 	case !o.single():
 		return Plan{Reason: "several requests were open, or a part of one"}
 	case !ends: // clients take it for granted that BEGIN has opened a block
-		return Plan{Action: Fail, Doomed: !outside || t.gate.inBlock || firstOf(commands) == sqltext.Begin}
+		doomed := !outside || t.gate.inBlock || firstOf(commands) == sqltext.Begin
+		return Plan{Action: Fail, Doomed: doomed, Attempted: !doomed}
 	case !plainEnd:
 		return Plan{Absent: !inner, Reason: "its request ends a transaction and does more"}
 	case only == sqltext.Rollback:
 		return Plan{Action: Succeed, Unconfirmed: t.status == inBlock}
 	}
-	return Plan{Action: Fail}
+	return Plan{Action: Fail, Attempted: true}
 }
 
 // inLog is AfterLoss for a request of which a transaction may be in the log.

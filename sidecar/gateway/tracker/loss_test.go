@@ -12,7 +12,7 @@ import (
 func TestTagWithoutAnnouncement(t *testing.T) {
 	tagged := &pgproto3.NoticeResponse{Code: sqlnotice.TagSent, Message: "7"}
 	done := &pgproto3.CommandComplete{CommandTag: []byte("SELECT 1")}
-	for status, want := range map[byte]Plan{Idle: {Action: Resend}, inBlock: {Action: Succeed, Committed: true}} {
+	for status, want := range map[byte]Plan{Idle: {Action: Resend, Attempted: true}, inBlock: {Action: Succeed, Committed: true}} {
 		track := New(Options{Writes: true, Keeps: true})
 		track.Sent(encode(t, &pgproto3.Query{String: "SELECT pg_logical_emit_message(true, 'a', 'b')"}))
 		answer := encode(t, done, &pgproto3.ReadyForQuery{TxStatus: status})
