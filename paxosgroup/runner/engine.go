@@ -102,7 +102,7 @@ type GroupConfig struct {
 	// image.
 	Bootstrap paxosgroup.Membership
 	// RecentBytesMax and RecentEntriesMax limit the chosen entries kept in memory. 0
-	// means 16 MiB and 65536.
+	// means 16 MiB and 65536. All groups together keep at most 32 MiB.
 	RecentBytesMax   int
 	RecentEntriesMax int
 	// WaitingMax limits the proposals that wait for room in the window; more are
@@ -160,6 +160,8 @@ type Engine struct {
 	failed   bool // a group is
 	full     bool // the log is, or a part of it
 	stats    Stats
+
+	recentAdded int // bytes, since shareRecent has last looked
 
 	// A Runner's: none of them changes what the engine does.
 	durable func(done)           // nil: the log calls back on the engine's own goroutine

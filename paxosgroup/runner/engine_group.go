@@ -320,9 +320,11 @@ func (g *EngineGroup) append(recs []paxosgroup.Record, d done) {
 func (g *EngineGroup) deliver(entries []paxosgroup.Delivered) {
 	g.engine.stats.Delivered += uint64(len(entries))
 	g.needImage.Store(false)
+	added := 0
 	g.guard.Lock()
 	for i := range entries {
 		d := &entries[i]
+		added += weight(d)
 		if d.Slot != g.history.Last+1 {
 			panic(fmt.Sprintf("runner: group %d: slot %d delivered after %d", g.id, d.Slot, g.history.Last))
 		}
@@ -339,6 +341,7 @@ func (g *EngineGroup) deliver(entries []paxosgroup.Delivered) {
 	}
 	g.guard.Unlock()
 	g.proposals.tell(answersMax)
+	g.engine.shareRecent(added)
 }
 
 // restarted forgets what was replaced by an image, or truncated.

@@ -1,6 +1,8 @@
 package runner
 
 import (
+	"cmp"
+	"slices"
 	"sort"
 
 	"quorate/paxosgroup"
@@ -63,6 +65,36 @@ func (r *recent) forget() {
 	if r.head == len(c.entries) {
 		*c = chunk{}
 		r.chunks, r.head = r.chunks[1:], 0
+	}
+}
+
+// forgetChunk removes the oldest chunk, and returns the weight of what it held.
+func (r *recent) forgetChunk() int {
+	before := r.bytes
+	for chunks := len(r.chunks); len(r.chunks) == chunks; {
+		r.forget()
+	}
+	return before - r.bytes
+}
+
+// recentTogetherMax bounds the recent entries of all groups of an engine.
+const recentTogetherMax = 2 * recentBytesDefault
+
+// shareRecent is told of bytes that a group has added. After each megabyte, it takes what is too much from the groups that hold most.
+func (e *Engine) shareRecent(added int) {
+	if e.recentAdded += added; e.recentAdded < chunkBytesMax {
+		return
+	}
+	e.recentAdded = 0
+	excess := -recentTogetherMax
+	for _, g := range e.order {
+		excess += g.recent.bytes
+	}
+	for excess > 0 {
+		g := slices.MaxFunc(e.order, func(a, b *EngineGroup) int { return cmp.Compare(a.recent.bytes, b.recent.bytes) })
+		g.guard.Lock()
+		excess -= g.recent.forgetChunk()
+		g.guard.Unlock()
 	}
 }
 

@@ -1,6 +1,8 @@
 package runner
 
 import (
+	"math/rand/v2"
+	"sync"
 	"testing"
 	"time"
 
@@ -83,5 +85,35 @@ func TestBootTimeGoesOn(t *testing.T) {
 	d := BootTime().Sub(a)
 	if around := time.Since(before); d < 2*time.Millisecond || d > around+time.Millisecond {
 		t.Errorf("%v passed within %v", d, around)
+	}
+}
+
+func TestGroupsShareTheMemoryForRecentEntries(t *testing.T) {
+	var e Engine
+	for range 20 {
+		e.order = append(e.order, &EngineGroup{guard: new(sync.Mutex), recent: recent{bytesMax: recentBytesDefault, entriesMax: recentEntriesDefault}})
+	}
+	random, payload, last := rand.New(rand.NewPCG(1, 0)), make([]byte, 2<<20), make([]paxosgroup.Slot, len(e.order))
+	add := func(i, size int) {
+		last[i]++
+		d := &paxosgroup.Delivered{Slot: last[i], Entry: paxosgroup.Entry{Payload: payload[:size]}}
+		e.order[i].recent.add(d)
+		e.shareRecent(weight(d))
+	}
+	add(0, 100)
+	for range 5000 {
+		add(1+random.IntN(len(last)-1), random.IntN(1<<random.IntN(22)))
+		together := 0
+		for i, g := range e.order {
+			if together += g.recent.bytes; g.recent.count > 0 && g.recent.first()+paxosgroup.Slot(g.recent.count) != last[i]+1 {
+				t.Fatalf("group %d holds %d entries from slot %d, and its last is %d", i, g.recent.count, g.recent.first(), last[i])
+			}
+		}
+		if together > recentTogetherMax+chunkBytesMax {
+			t.Fatalf("the groups hold %d bytes", together)
+		}
+	}
+	if e.order[0].recent.count != 1 {
+		t.Error("the group with one small entry has lost it")
 	}
 }

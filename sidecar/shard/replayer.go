@@ -43,6 +43,10 @@ func (se *Session) RunReplay(ctx context.Context) error {
 	}
 }
 
+// fullBatchesMax is how many shards apply batches of the full size at a time, and read their next ones meanwhile.
+// More shards share that memory.
+const fullBatchesMax = 2
+
 // replayer is replay's position in the log.
 type replayer struct {
 	session      *Session
@@ -69,6 +73,9 @@ func (r *replayer) batch(ctx context.Context) error {
 	r.mu.Lock()
 	learned := r.shard.view.learned // what is chosen above it has not been judged yet
 	r.mu.Unlock()
+	batches := &r.session.set.batches
+	batches.Add(1)
+	defer batches.Add(-1)
 	begun := time.Now()
 	batch := r.takeAhead()
 	if batch.from != r.next {
@@ -83,7 +90,7 @@ func (r *replayer) batch(ctx context.Context) error {
 	}
 	r.useAllCPUs(r.pacer.Backlog())
 	next := r.next + paxosgroup.Slot(len(batch.steps))
-	if r.pacer.Backlog() && next <= learned {
+	if r.pacer.Backlog() && next <= learned && batches.Load() <= fullBatchesMax {
 		r.readAhead(next, learned)
 	}
 	r.work = slices.Grow(r.work, len(batch.steps))
@@ -142,7 +149,7 @@ type step struct {
 // read reads a batch, of what was learned.
 func (r *replayer) read(from, learned paxosgroup.Slot, entries int) part {
 	p := part{from: from}
-	most := int(r.shard.cfg.Replay.BatchBytesMax)
+	most := int(int64(r.shard.cfg.Replay.BatchBytesMax) * fullBatchesMax / max(fullBatchesMax, r.session.set.batches.Load()))
 	for next := from; p.err == nil && next <= learned && p.bytes < most && len(p.steps) < entries; {
 		var more []paxosgroup.Delivered
 		more, p.err = r.shard.group.Read(next, most-p.bytes)

@@ -47,6 +47,7 @@ type Set struct {
 	profiles   Profiles       // see Profiles
 	cpus       CPUs
 	pacing     pacing.Rules
+	batches    atomic.Int64 // that replay is applying, in all shards
 	tracer     *tracing.Tracer
 	metrics    replayMetrics
 	consumers  []shardlog.Consumer
