@@ -121,7 +121,7 @@ func run(ctx context.Context) (err error) {
 	if short {
 		usual = "^(local|wan|besideshard)$"
 	}
-	only := flag.String("only", usual, "run the parts whose name matches; also cores, flexible, seed, fence, ddl, distant, logical, least, shards, manyshards, manyclients, memory, traffic, hot, tpcc, bulk, large, sequences, restore, tls, replay, catchup, orm, slowdisk, burst, sizing, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, idlesessions, manytables, databases, neighbours, near, network, tail, flush, transfer, availability, repair, backup, against, againstreplay")
+	only := flag.String("only", usual, "run the parts whose name matches; also cores, flexible, seed, fence, ddl, distant, logical, least, shards, manyshards, manyclients, memory, memorycap, traffic, hot, tpcc, bulk, large, sequences, restore, tls, replay, catchup, orm, slowdisk, burst, sizing, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, idlesessions, manytables, databases, neighbours, near, network, tail, flush, transfer, availability, repair, backup, against, againstreplay")
 	kills := flag.Int("kills", 0, "how often the leader is killed; 0: as planned")
 	databases := flag.Int("databases", 0, "how many databases the cluster of part databases has; 0: as planned")
 	jobRows := flag.Int("job-rows", 0, "how many rows the bulk statements of part jobs write; 0: as planned")
@@ -205,6 +205,7 @@ func run(ctx context.Context) (err error) {
 		{"manyshards", b.manyShards},
 		{"manyclients", b.manyClients},
 		{"memory", b.memory},
+		{"memorycap", b.memoryCap},
 		{"traffic", b.trafficAlone},
 		{"hot", b.hotAlone},
 		{"tpcc", b.tpcc},

@@ -52,7 +52,7 @@ func (b *bench) startQuorateAs(ctx context.Context, o sandbox.Options) (*quorate
 // startQuorateAfter calls prepare when the sandbox has its ports, and before any of its processes runs.
 func (b *bench) startQuorateAfter(ctx context.Context, o sandbox.Options, prepare func() error) (_ *quorateCluster, err error) {
 	off, none := false, ""
-	o.Feed, o.OTLP, o.Jaeger = &off, &none, &off
+	o.Feed, o.OTLP, o.Jaeger = cmp.Or(o.Feed, &off), &none, &off
 	settings := serverSettings()
 	maps.Copy(settings, o.PostgresSettings)
 	o.QuorateBin, o.PostgresBin, o.PostgresSettings = cmp.Or(o.QuorateBin, filepath.Join(b.bin, "quorate")), b.pgBin, settings

@@ -64,13 +64,6 @@ func (b *bench) slots(ctx context.Context) error {
 		return fmt.Errorf("start quorate: %w", err)
 	}
 	defer cluster.stop()
-	asCopier := func(dsn, address string) string {
-		u, _ := url.Parse(dsn) // it has been connected to
-		if u.User, u.RawQuery = url.UserPassword("copier", "copier"), "sslmode=disable"; address != "" {
-			u.Host = address
-		}
-		return u.String()
-	}
 	both := [2]publisher{{
 		writer: cluster.dsn(), consumer: asCopier(cluster.dsn(), cluster.Status(ctx).Regions[0].Addresses["gateway"]),
 		settle: cluster.decoded, cpu: func(ctx context.Context) cpu { return cluster.processes(ctx).cpu() },
@@ -83,16 +76,28 @@ func (b *bench) slots(ctx context.Context) error {
 			return err
 		}
 	}
-	err = await(ctx, time.Minute, "paxosctl slot allow", func() error { // a new cluster has yet to raise its log level
-		if out, err := exec.CommandContext(ctx, filepath.Join(b.bin, "paxosctl"), "slot", "allow", "copier", "--tables", "by-name", "--dir", cluster.dir).CombinedOutput(); err != nil {
+	if err := cluster.allowCopier(ctx); err != nil {
+		return err
+	}
+	return errors.Join(b.slotBacklog(ctx, both), b.slotCost(ctx, both), b.slotCopy(ctx, both, plain.standbys[0].DSN("postgres")))
+}
+
+// asCopier returns a URL for the role that has the slots, at another address if one is given.
+func asCopier(dsn, address string) string {
+	u, _ := url.Parse(dsn) // it has been connected to
+	if u.User, u.RawQuery = url.UserPassword("copier", "copier"), "sslmode=disable"; address != "" {
+		u.Host = address
+	}
+	return u.String()
+}
+
+func (c *quorateCluster) allowCopier(ctx context.Context) error {
+	return await(ctx, time.Minute, "paxosctl slot allow", func() error { // a new cluster has yet to raise its log level
+		if out, err := exec.CommandContext(ctx, filepath.Join(c.bin, "paxosctl"), "slot", "allow", "copier", "--tables", "by-name", "--dir", c.dir).CombinedOutput(); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		return nil
 	})
-	if err != nil {
-		return err
-	}
-	return errors.Join(b.slotBacklog(ctx, both), b.slotCost(ctx, both), b.slotCopy(ctx, both, plain.standbys[0].DSN("postgres")))
 }
 
 func execAll(ctx context.Context, dsn string, statements ...string) error {
