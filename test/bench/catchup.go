@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -91,9 +92,11 @@ func (b *bench) catchUp(ctx context.Context) error {
 	}{{"spells_5mbit_rows", 5, true, rows}, {"10mbit_rows", 10, false, rows}, {"50mbit_log", 50, false, logs}} {
 		var lags [2]time.Duration
 		for i, one := range both {
-			if lags[i], err = lagUnderPhotos(ctx, one, c.of[i], c.mbit, rounds, c.spells); err != nil {
+			var written float64
+			if lags[i], written, err = lagUnderPhotos(ctx, one, c.of[i], c.mbit, rounds, c.spells); err != nil {
 				return fmt.Errorf("%s: %w", c.name, err)
 			}
+			b.report.note("catchup_%s: %s took %.1f Mbit/s", c.name, []string{"Quorate", "the peer"}[i], written)
 		}
 		b.report.add(figure{name: "catchup_" + c.name, quorate: lags[0].Seconds(), peer: lags[1].Seconds(), unit: "s", peerIs: "a physical standby",
 			target: fmt.Sprintf("<=%.2f", max(2, lagFloor.Seconds()/lags[1].Seconds()))})
@@ -102,13 +105,15 @@ func (b *bench) catchUp(ctx context.Context) error {
 	return nil
 }
 
-// lagUnderPhotos returns the highest lag at the end of a good spell.
-func lagUnderPhotos(ctx context.Context, one linked, of progress, mbit, rounds int, spells bool) (worst time.Duration, err error) {
+// lagUnderPhotos returns the highest lag at the end of a good spell, and the Mbit/s that the writers have reached.
+func lagUnderPhotos(ctx context.Context, one linked, of progress, mbit, rounds int, spells bool) (worst time.Duration, written float64, err error) {
+	var photos atomic.Int64
+	began := time.Now()
 	writing, stop := context.WithCancel(ctx)
 	var writers errgroup.Group
 	every := time.Duration(photoWriters*photoBytes*8/mbit) * time.Microsecond
 	for i := range photoWriters {
-		writers.Go(func() error { return writePhotos(ctx, writing, one.dsn, i, every) })
+		writers.Go(func() error { return writePhotos(ctx, writing, one.dsn, i, every, &photos) })
 	}
 	defer func() {
 		stop()
@@ -136,7 +141,7 @@ func lagUnderPhotos(ctx context.Context, one linked, of progress, mbit, rounds i
 	for round := range rounds {
 		lag, err := watch(goodSpell)
 		if worst = max(worst, lag); err != nil {
-			return 0, err
+			return 0, 0, err
 		}
 		if !spells {
 			continue
@@ -147,15 +152,15 @@ func lagUnderPhotos(ctx context.Context, one linked, of progress, mbit, rounds i
 		}
 		one.network.Shape(bad, farRegion)
 		if _, err := watch(badSpell); err != nil {
-			return 0, err
+			return 0, 0, err
 		}
 		one.network.Shape(packets.Link{Mbit: farMbit})
 	}
-	return worst, nil
+	return worst, float64(photos.Load()) * photoBytes * 8 / 1e6 / time.Since(began).Seconds(), nil
 }
 
 // writePhotos replaces some rows with random bytes at a steady pace, until writing ends.
-func writePhotos(ctx, writing context.Context, dsn string, writer int, every time.Duration) error {
+func writePhotos(ctx, writing context.Context, dsn string, writer int, every time.Duration, photos *atomic.Int64) error {
 	conn, err := pgx.Connect(ctx, dsn)
 	if err != nil {
 		return err
@@ -168,6 +173,7 @@ func writePhotos(ctx, writing context.Context, dsn string, writer int, every tim
 		if err != nil {
 			return err
 		}
+		photos.Add(1)
 	}
 	return nil
 }

@@ -21,6 +21,7 @@ import (
 // The additions of the manual to memoryLoadMax, in MiB.
 const (
 	memoryOfFeed    = 128
+	memoryOfShard   = 4
 	memoryOfSession = 1.0 / 16
 )
 
@@ -34,7 +35,7 @@ type cappedCase struct {
 	strain func(context.Context, *cappedCluster) error
 }
 
-// memoryCap measures the peak of the largest sidecar, while none can get more memory than the manual asks for.
+// memoryCap measures the peak of the largest sidecar, under a cap of the memory that the manual asks for.
 func (b *bench) memoryCap(ctx context.Context) error {
 	only, err := regexp.Compile(*cappedCases)
 	if err != nil {
@@ -42,7 +43,7 @@ func (b *bench) memoryCap(ctx context.Context) error {
 	}
 	var errs []error
 	for _, c := range []cappedCase{
-		{"20_shards", memoryLoadMax, false, writeInShards},
+		{"20_shards", memoryLoadMax + cappedShards*memoryOfShard, false, writeInShards},
 		{"16_databases", memoryLoadMax, false, writeInDatabases},
 		{"stalled_slot", memoryLoadMax, false, stallSlot},
 		{"stalled_feed", memoryLoadMax + memoryOfFeed, true, stallFeed},
@@ -90,7 +91,7 @@ func (b *bench) measureCapped(ctx context.Context, of cappedCase) error {
 	return nil
 }
 
-// cappedCluster has sidecars that crash if they allocate more than a bound.
+// cappedCluster has sidecars whose collectors keep to a bound, and which crash if they map twice as much.
 type cappedCluster struct {
 	*quorateCluster
 	bound float64
@@ -112,7 +113,8 @@ func (c *cappedCluster) capNew(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		bytes := uint64(mapped-used+c.bound) << 20 // the runtime maps tables of which it touches little
+		// The limit counts addresses. The runtime maps tables of which it touches little, and keeps what it has freed mapped.
+		bytes := uint64(mapped-used+2*c.bound) << 20
 		if err := unix.Prlimit(r.SidecarPID, unix.RLIMIT_DATA, &unix.Rlimit{Cur: bytes, Max: bytes}, nil); err != nil {
 			return fmt.Errorf("cap the memory of %s: %w", r.Region, err)
 		}
