@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/deploy/sandbox"
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/test/endings"
 )
 
@@ -262,7 +263,7 @@ func (s *earlyScene) openEndings() (clients []*endings.Client) {
 		conn := s.open([...]string{s.leader, earlyLearner}[i%2], "gateway", "", "early")
 		s.beginEarly(conn, "INSERT INTO sink VALUES (0)")
 		must(s.t, conn, "ROLLBACK")
-		client, err := e.Open(conn.PgConn().Conn(), function)
+		client, err := e.Open(postgrestest.Socket(s.t, conn), function)
 		if err != nil {
 			s.t.Fatalf("%s: %v", e.Name, err)
 		}

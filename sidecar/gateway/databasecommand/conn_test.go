@@ -38,7 +38,11 @@ func (c bytewise) Read(p []byte) (int, error) { return c.TCPConn.Read(p[:1]) }
 
 func newScene(t *testing.T, server *postgres.Server, pieces bool) *scene {
 	s := &scene{t: t, admin: postgrestest.Connect(t, server, "postgres")}
-	session, err := postgrestest.Connect(t, server, "postgres").PgConn().Hijack()
+	plain := postgrestest.Connect(t, server, "postgres").PgConn()
+	if err := plain.SyncConn(t.Context()); err != nil { // see postgrestest.Socket
+		t.Fatal(err)
+	}
+	session, err := plain.Hijack()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -35,6 +35,9 @@ func TestEachNoticeReachesItsReader(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		if err := plain.SyncConn(t.Context()); err != nil { // see postgrestest.Socket
+			t.Fatal(err)
+		}
 		session, err := plain.Hijack()
 		if err != nil {
 			t.Fatal(err)

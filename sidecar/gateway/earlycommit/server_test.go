@@ -140,6 +140,9 @@ func (l *leader) open(commit string) *client {
 	if err != nil {
 		l.t.Fatal(err)
 	}
+	if err := plain.SyncConn(l.t.Context()); err != nil { // see postgrestest.Socket
+		l.t.Fatal(err)
+	}
 	session, err := plain.Hijack()
 	if err != nil {
 		l.t.Fatal(err)

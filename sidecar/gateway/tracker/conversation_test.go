@@ -81,11 +81,11 @@ func (c *conversation) failf(format string, args ...any) {
 }
 
 func (c *conversation) run(dsn string) {
-	var err error
-	if c.session, err = pgconn.Connect(c.t.Context(), dsn); err != nil {
+	conn, err := pgx.Connect(c.t.Context(), dsn)
+	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.conn = c.session.Conn()
+	c.session, c.conn = conn.PgConn(), postgrestest.Socket(c.t, conn)
 	defer c.conn.Close()
 	for range stepsEach {
 		c.send(c.generate())
