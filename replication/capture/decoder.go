@@ -365,7 +365,7 @@ func schemaOf(prefix string, content []byte) string {
 	switch prefix {
 	case entry.ContentsPrefix:
 		content, _, _ = bytes.Cut(content, []byte{'\n'}) // rows follow
-	case entry.DDLPrefix, entry.VerifyPrefix, entry.AnalyzePrefix, entry.TruncatedPrefix, entry.UnfinishedPrefix:
+	case entry.DDLPrefix, entry.VerifyPrefix, entry.AnalyzePrefix, entry.TruncatedPrefix, entry.UnfinishedPrefix, entry.SequencePrefix:
 	default:
 		return ""
 	}

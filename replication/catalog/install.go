@@ -32,6 +32,7 @@ var files embed.FS
 // objectFiles are listed in the order in which they must be run.
 var objectFiles = []string{
 	"former",
+	"originals",
 	"sidecar",
 	"level",
 	"dumps",

@@ -184,6 +184,10 @@ const MessagesPrefix = CommandPrefix + "messages"
 // large objects; see quorate.replay_large_object.
 const LargeObjectPrefix = CommandPrefix + "large_object"
 
+// SequencePrefix is the prefix of the message with the value to which setval has moved a sequence that no mark can cover
+// yet; see quorate.send_sequence.
+const SequencePrefix = CommandPrefix + "sequence"
+
 // AnalyzePrefix is the prefix of the message that names tables on which the leader has run
 // ANALYZE; see package statistics.
 const AnalyzePrefix = CommandPrefix + "analyze"

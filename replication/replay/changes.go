@@ -62,6 +62,8 @@ func (a *applier) change(c *entry.Change) error {
 			return a.contents(c)
 		case entry.LargeObjectPrefix:
 			return a.largeObject(c.Content)
+		case entry.SequencePrefix:
+			return a.setSequence(c.Content)
 		case entry.AnalyzePrefix:
 			return a.queueAnalyze(c.Content)
 		case entry.GuessPrefix:

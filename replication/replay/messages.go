@@ -27,6 +27,14 @@ func (a *applier) largeObject(content []byte) error {
 	return a.pl.query("SELECT quorate.replay_large_object($1)", [][]byte{content}, expectation{anyRows: true})
 }
 
+// setSequence repeats a setval. A repair need not undo one, because marks set the sequences.
+func (a *applier) setSequence(content []byte) error {
+	if a.touched != nil && a.touched.collecting {
+		return nil
+	}
+	return a.pl.query("SELECT quorate.replay_sequence($1)", [][]byte{content}, expectation{anyRows: true})
+}
+
 // queueAnalyze queues tables for ANALYZE, which package statistics runs beside replay.
 func (a *applier) queueAnalyze(content []byte) error {
 	if a.touched != nil && a.touched.collecting {

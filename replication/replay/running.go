@@ -342,7 +342,7 @@ func (r *Running) admit(c *entry.Change) error {
 		if c.Op == entry.DDL || c.Prefix == entry.GuessPrefix {
 			r.changesSchema.Store(true)
 		}
-	case c.Prefix == entry.GeneratedPrefix:
+	case c.Prefix == entry.GeneratedPrefix, c.Prefix == entry.SequencePrefix:
 	case c.Prefix == entry.SessionPrefix || c.Prefix == entry.LargeObjectPrefix || c.Prefix == entry.AnalyzePrefix || c.Prefix == entry.TruncatedPrefix || c.Prefix == entry.PublishedPrefix:
 	case strings.HasPrefix(c.Prefix, entry.ReservedPrefix):
 		return fmt.Errorf("it has a message %s", c.Prefix)

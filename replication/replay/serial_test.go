@@ -93,6 +93,46 @@ func TestSequencesFollowStoredValues(t *testing.T) {
 	}
 }
 
+// No mark covers a setval in the transaction that has created or restarted the sequence. An older mark may even follow it.
+func TestSetvalOfANewSequenceIsReplayed(t *testing.T) {
+	f := newFollower(t)
+	owner := "owner_" + f.sourceDB
+	f.do("CREATE ROLE "+owner, "GRANT CREATE ON SCHEMA public TO "+owner, "SET ROLE "+owner, "CREATE TABLE t (id serial)", "CREATE SEQUENCE old", "CREATE SEQUENCE former")
+	f.apply(f.session, f.transactions())
+	for _, tc := range []struct {
+		sql, sequence string
+		staleMark     int64
+		next          int64
+	}{
+		{"CREATE SEQUENCE invoice; SELECT setval('invoice', 50000)", "invoice", 0, 50001},
+		{`CREATE SEQUENCE "Odd ""one"; SELECT setval('"Odd ""one"', 70, false)`, `"Odd ""one"`, 0, 70},
+		{"CREATE SEQUENCE unused; SELECT setval('unused', 1, false)", "unused", 0, 1},
+		{"CREATE SEQUENCE back; SELECT setval('back', 900); SELECT setval('back', 5)", "back", 0, 6},
+		{"CREATE SEQUENCE down INCREMENT -2; SELECT setval('down', -40)", "down", 0, -42},
+		{"CREATE SEQUENCE again; SELECT setval('again', 900); ALTER SEQUENCE again RESTART 3", "again", 0, 3},
+		{"CREATE SEQUENCE last MAXVALUE 9; SELECT setval('last', 9)", "last", 0, 10},
+		{"ALTER SEQUENCE old RESTART; SELECT setval('old', 8000)", "old", 1025, 8001},
+		{"ALTER SEQUENCE former RENAME TO renamed; SELECT setval('renamed', 600)", "renamed", 0, 601},
+		{"TRUNCATE t RESTART IDENTITY; SELECT setval('t_id_seq', 7000, false)", "t_id_seq", 1025, 7000},
+	} {
+		f.do(tc.sql)
+		log := f.transactions()
+		if tc.staleMark != 0 {
+			log = append(log, f.logMark(tc.sequence, tc.staleMark))
+		}
+		f.apply(f.session, log)
+		if got := f.next(tc.sequence); got != tc.next {
+			t.Errorf("after %s: the sequence goes on with %d, want %d", tc.sql, got, tc.next)
+		}
+	}
+	f.do("SELECT setval('invoice', 60000)", "CREATE TEMP SEQUENCE passing; SELECT setval('passing', 2)", "RESET ROLE")
+	for _, tx := range f.transactions() {
+		if strings.Contains(string(tx.Payload.Body), entry.SequencePrefix) {
+			t.Errorf("a setval that needs no message has sent one: %q", tx.Payload.Body)
+		}
+	}
+}
+
 // TestNoStoredValueIsRepeated ends the log at random places. Its marks are missing, late or below the
 // values before them, its batches have any length, and clients of the follower set the sequence back.
 func TestNoStoredValueIsRepeated(t *testing.T) {

@@ -1,5 +1,5 @@
 -- Neither triggers nor event triggers see the built-in functions that write large objects, logical messages and replication
--- origins. And inet_client_addr describes the sidecar's connection. PostgreSQL finds a built-in function by its oid, whatever the
+-- origins, nor setval. And inet_client_addr describes the sidecar's connection. PostgreSQL finds a built-in function by its oid, whatever the
 -- catalog says of it, while clients look it up by name. So each gives its name to a wrapper, which runs as the caller and calls
 -- it as quorate_NAME. A dump contains neither.
 
@@ -22,6 +22,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $list$
             -- discard the message with that row. The padding takes the message's place in both cases.
             'IF $1 AND NOT starts_with($2, ''quorate.local'') THEN PERFORM quorate_pg_logical_emit_message(true, ''quorate.local.padding'', substr($3, 1, 0)); END IF; '
             'RETURN result;' AS emits,
+        'result := ORIGINAL; IF NOT quorate.is_sidecar() THEN PERFORM quorate.send_sequence($1); END IF; RETURN result;' AS sets,
         CASE WHEN current_setting('server_version_num')::integer >= 170000 THEN ', boolean' ELSE '' END AS flush)
     SELECT (16350 + l.number)::oid, l.name, l.arguments,
            concat('BEGIN ATOMIC ', CASE WHEN l.writes THEN format('SELECT quorate.enter_large_objects(%L); ', l.name) END, l.body, ' END')
@@ -46,7 +47,9 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $list$
         (12, 'pg_logical_emit_message', 'boolean, text, bytea' || flush, true, emits),
         -- The last release would not remove a wrapper that it does not know.
         (24, 'inet_client_addr', '', quorate.at_newest_level(),
-            'IF current_setting(''quorate.unmutes'', true) IS NULL THEN RETURN ORIGINAL; END IF; RETURN quorate.gateway_client_addr();')
+            'IF current_setting(''quorate.unmutes'', true) IS NULL THEN RETURN ORIGINAL; END IF; RETURN quorate.gateway_client_addr();'),
+        (25, 'setval', 'regclass, bigint', quorate.at_newest_level(), sets),
+        (26, 'setval', 'regclass, bigint, boolean', quorate.at_newest_level(), sets)
       ) w (number, name, arguments, due, body) WHERE w.due
     UNION ALL
     SELECT (16350 + o.number)::oid, o.name, o.arguments, format('IF quorate.is_sidecar() THEN %1$s ORIGINAL; ELSE %1$s %2$s; END IF;', o.verb, o.call)
@@ -191,17 +194,18 @@ BEGIN
 END$manage$ WHERE proname = 'lo_manage' AND probin IN ('$libdir/lo', 'lo');
 END $$;
 
--- bypass_wrappers makes the functions of position.sql call the built-in ones by the names that these have now.
+-- bypass_wrappers makes the functions of originals.sql call the built-in ones by the names that these have now. It only reads if they do.
 CREATE OR REPLACE FUNCTION quorate.bypass_wrappers() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    prefix CONSTANT text := CASE WHEN to_regproc('quorate_pg_replication_origin_xact_setup') IS NULL THEN 'pg_catalog.pg_' ELSE 'pg_catalog.quorate_pg_' END;
-    stale  CONSTANT oid[] := ARRAY(SELECT p.oid FROM pg_proc p
-                                    WHERE p.oid IN (to_regproc('quorate.set_progress'), to_regproc('quorate.own_progress')) AND strpos(p.prosrc, prefix) = 0);
+    f record;
 BEGIN
-    IF stale <> '{}' THEN
-        UPDATE pg_proc SET prosrc = regexp_replace(prosrc, 'pg_catalog[.](?:quorate_)?pg_', prefix) WHERE oid = ANY (stale);
-    END IF;
+    FOR f IN SELECT p.oid, due.body FROM pg_proc p, regexp_match(p.prosrc, '^SELECT pg_catalog[.](?:quorate_)?([a-z_]+)(.*)') called,
+                    concat('SELECT pg_catalog.', coalesce((SELECT o.proname FROM pg_proc o WHERE o.proname = ('quorate_' || called[1])::name AND o.oid < 16320 LIMIT 1), called[1]),
+                           called[2]) due (body)
+              WHERE p.proname IN ('set_progress', 'own_progress', 'setval') AND p.pronamespace = 'quorate'::regnamespace AND p.prosrc <> due.body LOOP
+        UPDATE pg_proc SET prosrc = f.body WHERE oid = f.oid;
+    END LOOP;
 END $$;
 
 -- wrapper_definition returns the command that creates a wrapper. That has the volatility and the parallel safety of the built-in function,

@@ -9,7 +9,7 @@ CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.early_permit OWNED BY quorate.ope
 -- permit_early sets the permit for some milliseconds from now; 0 withdraws it.
 CREATE OR REPLACE FUNCTION quorate.permit_early(milliseconds bigint) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    SELECT setval('quorate.early_permit', CASE WHEN milliseconds > 0 THEN (1e6 * extract(epoch FROM clock_timestamp()))::bigint + 1000 * milliseconds ELSE 1 END)
+    SELECT quorate.setval('quorate.early_permit', CASE WHEN milliseconds > 0 THEN (1e6 * extract(epoch FROM clock_timestamp()))::bigint + 1000 * milliseconds ELSE 1 END)
 $$;
 
 -- permit_holders returns the running transactions that have read the permit, among some or, with null, among all.

@@ -205,7 +205,7 @@ $fence$ $create$, CASE WHEN beside THEN long ELSE short END));
     END IF;
     IF (pg_sequence_last_value('quorate.opened') IS NOT DISTINCT FROM quorate.started())
        <> EXISTS (SELECT FROM quorate.open o WHERE o.shard = quorate.shard() AND o.postmaster_start = pg_postmaster_start_time()) THEN
-        PERFORM setval('quorate.opened', 1, false), quorate.note_opened(); -- an earlier version does not reset it
+        PERFORM quorate.setval('quorate.opened', 1, false), quorate.note_opened(); -- an earlier version does not reset it
     END IF;
 END $make$;
 
@@ -215,9 +215,9 @@ CREATE OR REPLACE FUNCTION quorate.note_opened() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF EXISTS (SELECT FROM quorate.open o WHERE o.shard = quorate.shard() AND o.postmaster_start = pg_postmaster_start_time()) THEN
-        PERFORM setval('quorate.tags_from', coalesce((SELECT (1e6 * extract(epoch FROM t.opened))::bigint FROM quorate.opening_time t WHERE t.shard = quorate.shard()), 0) + 1000);
-        PERFORM setval('quorate.opened_below', pg_snapshot_xmax(pg_current_snapshot())::text::bigint);
-        PERFORM setval('quorate.opened', quorate.started());
+        PERFORM quorate.setval('quorate.tags_from', coalesce((SELECT (1e6 * extract(epoch FROM t.opened))::bigint FROM quorate.opening_time t WHERE t.shard = quorate.shard()), 0) + 1000);
+        PERFORM quorate.setval('quorate.opened_below', pg_snapshot_xmax(pg_current_snapshot())::text::bigint);
+        PERFORM quorate.setval('quorate.opened', quorate.started());
     END IF;
 END $$;
 

@@ -33,7 +33,7 @@ BEGIN
     END IF;
     EXECUTE format('SELECT last_value, is_called FROM %s', sequence) INTO present, called;
     IF (value::numeric - present) * step > 0 OR value = present AND NOT called THEN
-        PERFORM setval(sequence, value, true);
+        PERFORM quorate.setval(sequence, value, true);
     END IF;
 END $$;
 
@@ -94,7 +94,7 @@ DECLARE
     mark record;
 BEGIN
     FOR mark IN DELETE FROM quorate.last_mark m WHERE m.sequence = ANY (sequences) RETURNING m.* LOOP
-        PERFORM setval(mark.sequence::regclass, mark.value) FROM pg_class c JOIN pg_sequence q ON q.seqrelid = c.oid
+        PERFORM quorate.setval(mark.sequence::regclass, mark.value) FROM pg_class c JOIN pg_sequence q ON q.seqrelid = c.oid
           WHERE c.oid = mark.sequence AND CASE WHEN c.relfilenode = mark.file AND mark.value BETWEEN q.seqmin AND q.seqmax
                 THEN coalesce((mark.value::numeric - pg_sequence_last_value(q.seqrelid)) * q.seqincrement > 0, true) END;
     END LOOP;

@@ -17,11 +17,11 @@ DECLARE
     next_id CONSTANT bigint := pg_snapshot_xmax(pg_current_snapshot())::text::bigint;
 BEGIN
     IF coalesce(pg_sequence_last_value('quorate.recovered_below') > next_id, true) THEN
-        PERFORM setval('quorate.recovered_below', next_id);
+        PERFORM quorate.setval('quorate.recovered_below', next_id);
     END IF;
     IF slot <> coalesce(pg_sequence_last_value('quorate.reached'), 0) THEN
         PERFORM pg_advisory_xact_lock('quorate.published'::regclass::oid::integer, 0);
-        PERFORM setval('quorate.reached', greatest(slot, quorate.applied_slot(quorate.shard())));
+        PERFORM quorate.setval('quorate.reached', greatest(slot, quorate.applied_slot(quorate.shard())));
     END IF;
 END $$;
 

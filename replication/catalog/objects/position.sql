@@ -34,9 +34,9 @@ BEGIN
         RETURN NULL;
     END IF;
     -- move_to comes first: a note that is half written names a slot which the origin has not reached.
-    noted := setval('quorate.move_to', (slot - '0/0')::bigint);
-    noted := setval('quorate.move_from', coalesce(quorate.own_progress(false) - '0/0', 0)::bigint);
-    RETURN setval('quorate.move_by', pg_current_xact_id()::text::bigint);
+    noted := quorate.setval('quorate.move_to', (slot - '0/0')::bigint);
+    noted := quorate.setval('quorate.move_from', coalesce(quorate.own_progress(false) - '0/0', 0)::bigint);
+    RETURN quorate.setval('quorate.move_by', pg_current_xact_id()::text::bigint);
 END $$;
 
 -- committed_progress takes the progress of main's origin, as read before the call, and returns it
@@ -56,9 +56,3 @@ BEGIN
     END IF;
     RETURN progress;
 END $$;
-
--- Replay calls these for each batch, and gets them inline. They call PostgreSQL's own functions, without the cost of the wrappers in
--- builtins.sql: bypass_wrappers keeps the names in these bodies up to date. The bodies are strings, because pg_upgrade could not
--- restore a parsed one that names a renamed function.
-CREATE OR REPLACE FUNCTION quorate.set_progress(pg_lsn, timestamptz) RETURNS void LANGUAGE sql AS 'SELECT pg_catalog.pg_replication_origin_xact_setup($1, $2)';
-CREATE OR REPLACE FUNCTION quorate.own_progress(boolean) RETURNS pg_lsn LANGUAGE sql AS 'SELECT pg_catalog.pg_replication_origin_session_progress($1)';

@@ -41,7 +41,7 @@ BEGIN
         EXECUTE format('SELECT last_value, is_called FROM %s', leader.relation) INTO mark, marked;
         CONTINUE WHEN NOT marked AND NOT leader.called AND mark = leader.value;
         EXECUTE format('ALTER SEQUENCE %s RESTART WITH %s', leader.relation, leader.nearest);
-        PERFORM setval(leader.relation, leader.nearest, true);
+        PERFORM quorate.setval(leader.relation, leader.nearest, true);
         suspended := suspended || jsonb_build_object('relation', leader.relation::oid, 'mark', mark, 'marked', marked,
                                                      'value', leader.value, 'called', leader.called);
     END LOOP;
@@ -61,9 +61,9 @@ BEGIN
                        LATERAL (SELECT * FROM pg_sequence s WHERE s.seqrelid = m.relation OFFSET 0) s LOOP
         EXECUTE format('SELECT NOT is_called FROM %s', item.relation::regclass) INTO restarted;
         IF item.marked AND NOT restarted AND (item.nearest = item.value OR (item.nearest > item.value) = item.ascending) THEN
-            PERFORM setval(item.relation, item.nearest, true);
+            PERFORM quorate.setval(item.relation, item.nearest, true);
         ELSE
-            PERFORM setval(item.relation, item.value, item.called);
+            PERFORM quorate.setval(item.relation, item.value, item.called);
         END IF;
     END LOOP;
 END $$;
@@ -72,7 +72,7 @@ END $$;
 -- command that creates a sequence may have numbered the rows of a table with it, in the leader only.
 --
 -- The same transaction may go on with setval, usually to the highest key of a table that has rows.
--- No mark shows that until the COMMIT has returned, so such a sequence is moved past its column too.
+-- An entry of an earlier log level does not show that, so such a sequence is moved past its column too.
 -- That is left out where it would mean reading much, or where a function of the table's owner fails.
 CREATE OR REPLACE FUNCTION quorate.follow_sequences(states jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
@@ -108,4 +108,48 @@ BEGIN
             END IF;
         END LOOP;
     END LOOP;
+END $$;
+
+-- send_sequence follows a client's setval. The sidecar cannot read a sequence that the running transaction has created, restarted
+-- or renamed until the COMMIT has returned, so no mark would cover the value in time. The transaction carries it instead.
+-- Any role can call this, so it believes no argument. A sequence of another log is left to check_draws.
+CREATE OR REPLACE FUNCTION quorate.send_sequence(sequence regclass) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+DECLARE
+    changed pg_class;
+    state   jsonb;
+BEGIN
+    SELECT * INTO changed FROM pg_class c WHERE c.oid = sequence;
+    IF NOT FOUND OR changed.relkind <> 'S' OR changed.relpersistence <> 'p' THEN
+        RETURN;
+    ELSIF NOT quorate.is_own(changed.xmin) THEN
+        RETURN;
+    ELSIF NOT quorate.at_newest_level()
+       OR quorate.gate(quorate.shard_of(sequence)) IS DISTINCT FROM coalesce(nullif(current_setting('quorate.wrote', true), ''), quorate.shard()) THEN
+        RETURN;
+    END IF;
+    EXECUTE format('SELECT jsonb_build_object(''schema'', $1, ''name'', $2, ''value'', last_value, ''called'', is_called) FROM %s', sequence)
+       INTO state USING (SELECT n.nspname FROM pg_namespace n WHERE n.oid = changed.relnamespace), changed.relname;
+    PERFORM quorate.send('quorate.ddl.sequence', state::text);
+END $$;
+
+-- replay_sequence applies that message. It remembers the value like a stored one, because a mark that was sampled before the
+-- transaction may follow it in the log. A sequence that is missing belongs to an extension's script, which runs here too.
+CREATE OR REPLACE FUNCTION quorate.replay_sequence(message jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+DECLARE
+    moved   CONSTANT regclass := to_regclass(format('%I.%I', message->>'schema', message->>'name'));
+    reached CONSTANT bigint := message->>'value';
+    called  CONSTANT boolean := message->>'called';
+    used    numeric; -- the last value that must not be handed out
+BEGIN
+    SELECT reached::numeric - CASE WHEN called THEN 0 ELSE q.seqincrement END INTO used
+      FROM pg_sequence q WHERE q.seqrelid = moved AND reached BETWEEN q.seqmin AND q.seqmax;
+    IF NOT FOUND THEN
+        RETURN;
+    END IF;
+    PERFORM quorate.setval(moved, reached, called);
+    DELETE FROM quorate.unmarked u WHERE u.sequence = moved;
+    INSERT INTO quorate.unmarked SELECT c.oid, c.relfilenode, used FROM pg_class c, pg_sequence q
+     WHERE c.oid = moved AND q.seqrelid = moved AND used BETWEEN q.seqmin AND q.seqmax;
 END $$;

@@ -21,7 +21,7 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.note_begun() RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
-    noted CONSTANT bigint := setval('quorate.commands_begun', (pg_current_xact_id()::xid::text::bigint << 30) + quorate.count_begun() + 1);
+    noted CONSTANT bigint := quorate.setval('quorate.commands_begun', (pg_current_xact_id()::xid::text::bigint << 30) + quorate.count_begun() + 1);
 BEGIN
     RETURN set_config('quorate.commands_kept', (coalesce(nullif(current_setting('quorate.commands_kept', true), '')::bigint, 0) + 1)::text, true);
 END $$;
