@@ -11,7 +11,7 @@ const installationChanges = `the installation will:
     replication origins, such as lo_create to quorate_lo_create, and put wrappers under their names
   - redefine pg_stat_activity, so that ordinary roles do not see the sidecar's sessions
   - write directly to system catalogs, such as pg_proc, pg_trigger, pg_depend, pg_class and pg_type
-  - create event triggers that refuse tables in the server's other databases
+  - create event triggers and wrappers that refuse tables, sequences and large objects in the server's other databases
   - make its objects parts of the extension plpgsql, which keeps them out of every dump
   quorate uninstall takes this back. pg_upgrade refuses the database until you run SELECT quorate.before_pg_upgrade()
 `

@@ -20,7 +20,7 @@ import (
 
 // Some databases of a server are local. COMMITs there are released by
 // confirmations that concern the replicated ones, so a permanent table there would promise
-// what nobody keeps. The guard, in each of them, refuses such tables. It is in the templates
+// what nobody keeps. The guard, in each of them, refuses such tables, and sequences and large objects. It is in the templates
 // too, so new databases begin with it. A table that is there all the same is closed to writes.
 // Scratch databases are exempt.
 
@@ -56,8 +56,18 @@ const closeTables = `DO $$ DECLARE t regclass; BEGIN
 // guardFunctions finds a guard, or what is left of one.
 const guardFunctions = `SELECT FROM pg_proc WHERE proname IN ('quorate_guard', 'quorate_guard_writes') AND pronamespace = 'pg_catalog'::regnamespace`
 
-// dropGuard takes all of it out of a database.
-const dropGuard = `DELETE FROM pg_depend d USING pg_event_trigger e
+// dropGuard takes it out of a database. A wrapper that an object of the application calls stays. It does nothing once
+// Quorate has left the server, and an installation replaces it.
+const dropGuard = `DO $$ DECLARE f record; BEGIN
+		FOR f IN SELECT w.oid AS wrapper, w.proname, w.proacl, o.oid FROM pg_proc w JOIN pg_proc o ON o.proname = ('quorate_' || w.proname)::name AND o.oid < 16320
+			WHERE w.oid BETWEEN 16320 AND 16383 AND starts_with(w.prosrc, '-- guard')
+			  AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = w.oid) LOOP
+			UPDATE pg_shdepend SET objid = f.oid WHERE classid = 'pg_proc'::regclass AND objid = f.wrapper AND deptype = 'a'
+				AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database());
+			EXECUTE format('DROP FUNCTION %s', f.wrapper::regprocedure);
+			UPDATE pg_proc SET proname = f.proname, proacl = f.proacl WHERE oid = f.oid;
+		END LOOP; END $$;
+	DELETE FROM pg_depend d USING pg_event_trigger e
 		WHERE d.classid = 'pg_event_trigger'::regclass AND d.objid = e.oid AND d.deptype = 'e' AND e.evtname IN ('quorate_guard', 'quorate_guard_rewrite');
 	DROP FUNCTION IF EXISTS pg_catalog.quorate_guard(), pg_catalog.quorate_guard_writes() CASCADE`
 

@@ -54,6 +54,9 @@ func TestGuard(t *testing.T) {
 		"CREATE TABLE orders (id int) PARTITION BY RANGE (id)",
 		"CREATE SCHEMA s CREATE TABLE orders (id int)",
 		"DO $$ BEGIN CREATE TABLE orders (id int); END $$",
+		"CREATE SEQUENCE q",
+		"CREATE SCHEMA s CREATE SEQUENCE q",
+		"CREATE UNLOGGED SEQUENCE q; ALTER SEQUENCE q SET LOGGED",
 	} {
 		err := refused(t, shop, "0A000", sql)
 		if !strings.Contains(err.Message, "is local to this server") || !strings.Contains(err.Hint, "Create it in a replicated database, such as app.") {
@@ -62,8 +65,8 @@ func TestGuard(t *testing.T) {
 	}
 	allowed := []string{
 		"CREATE TEMP TABLE scratch (id int)", "INSERT INTO scratch VALUES (1)", "CREATE TEMP TABLE more AS SELECT 1 AS id",
-		"CREATE UNLOGGED TABLE jobs (id int)", "INSERT INTO jobs VALUES (1)", "ALTER TABLE jobs ADD COLUMN at timestamptz DEFAULT clock_timestamp()",
-		"CREATE VIEW v AS SELECT 1 AS id", "CREATE SEQUENCE q", "CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'", "CREATE EXTENSION pg_trgm",
+		"CREATE UNLOGGED TABLE jobs (id serial)", "INSERT INTO jobs VALUES (1)", "ALTER TABLE jobs ADD COLUMN at timestamptz DEFAULT clock_timestamp()",
+		"CREATE VIEW v AS SELECT 1 AS id", "CREATE UNLOGGED SEQUENCE q", "CREATE TEMP SEQUENCE r", "CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'", "CREATE EXTENSION pg_trgm",
 	}
 	postgrestest.Exec(t, shop, allowed...)
 	refused(t, shop, "0A000", "ALTER TABLE jobs SET LOGGED")
@@ -79,6 +82,51 @@ func TestGuard(t *testing.T) {
 	if problems := guard(t, own); len(problems) > 0 {
 		t.Errorf("problems: %q", problems)
 	}
+}
+
+// A local database takes no large object, and keeps those that it has. The wrappers leave no trace in a dump, or after the removal.
+func TestGuardRefusesLargeObjects(t *testing.T) {
+	s, own := guarded(t)
+	withPrograms(t, s)
+	postgrestest.Exec(t, own, "CREATE DATABASE shop TEMPLATE template0", "CREATE DATABASE trial")
+	shop := postgrestest.Connect(t, s, "shop")
+	postgrestest.Exec(t, shop, "SELECT lo_from_bytea(7, 'kept')", "ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC")
+	for _, scratch := range []catalog.Scratch{nil, {"trial"}} { // the second one replaces the wrappers
+		if found, err := catalog.GuardNeighbours(ctx(t), own, "app", scratch, true); err != nil || len(found) > 0 {
+			t.Fatal(found, err)
+		}
+	}
+	writes := []string{"lo_creat(-1)", "lo_create(0)", "lo_from_bytea(0, 'x')", "lo_put(7, 0, 'x')", "lowrite(lo_open(7, 131072), 'x')",
+		"lo_truncate(lo_open(7, 131072), 1)", "lo_truncate64(lo_open(7, 131072), 1)"}
+	trial := postgrestest.Connect(t, s, "trial")
+	postgrestest.Exec(t, trial, "SET ROLE plain", "SELECT lo_create(7)")
+	for _, call := range writes {
+		refused(t, shop, "0A000", "SELECT "+call)
+		postgrestest.Exec(t, trial, "SELECT "+call)
+	}
+	refused(t, postgrestest.Connect(t, s, "postgres"), "0A000", "SELECT lo_create(0)")
+	postgrestest.Exec(t, shop, "REVOKE EXECUTE ON FUNCTION lo_creat FROM PUBLIC", "CREATE VIEW made AS SELECT lo_create(0)")
+	if dump := string(run(t, s, nil, "pg_dump", s.DSN("shop"))); strings.Contains(dump, "quorate") || !strings.Contains(dump, "6b657074") {
+		t.Errorf("the dump names Quorate, or lacks the large object:\n%s", dump)
+	}
+
+	app := sidecarTo(t, s, "app")
+	postgrestest.Exec(t, own, "CREATE DATABASE further")
+	further := sidecarTo(t, s, "further")
+	postgrestest.Exec(t, further, "CREATE VIEW made AS SELECT lo_create(0)")
+	for _, conn := range []*pgx.Conn{further, app} {
+		if err := catalog.Install(ctx(t), conn, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	refused(t, postgrestest.Connect(t, s, "further"), "25006", "TABLE made") // by the fence
+	further.Close(ctx(t))
+	postgrestest.Exec(t, own, "DROP DATABASE further WITH (FORCE)")
+	if err := catalog.Uninstall(ctx(t), app, catalog.UninstallOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	postgrestest.Exec(t, shop, "TABLE made", "SELECT lo_put(7, 0, 'x')", "SET ROLE plain", "SELECT lo_from_bytea(0, 'x')")
+	refused(t, shop, "42501", "SELECT lo_creat(-1)")
 }
 
 // Tables can be older than the guard, or pass it. They are closed to writes, also for a
@@ -144,7 +192,7 @@ func TestGuardGoes(t *testing.T) {
 	postgrestest.Exec(t, own, "DROP DATABASE app", "CREATE DATABASE app", "CREATE DATABASE shop", "CREATE DATABASE old TEMPLATE template0", "CREATE DATABASE shut")
 	postgrestest.Exec(t, postgrestest.Connect(t, s, "old"), "CREATE TABLE t (id int)")
 	guard(t, own)
-	const count = `SELECT ((SELECT count(*) FROM pg_event_trigger WHERE evtname LIKE 'quorate_guard%') + (SELECT count(*) FROM pg_proc WHERE proname LIKE 'quorate_guard%')
+	const count = `SELECT ((SELECT count(*) FROM pg_event_trigger WHERE evtname LIKE 'quorate_guard%') + (SELECT count(*) FROM pg_proc WHERE proname LIKE 'quorate%' OR oid BETWEEN 16320 AND 16383)
 		+ (SELECT count(*) FROM pg_trigger WHERE tgname = 'quorate_guard') + (SELECT count(*) FROM pg_depend WHERE deptype = 'e' AND classid = 'pg_event_trigger'::regclass))::int`
 	postgrestest.Exec(t, own, "ALTER DATABASE shut ALLOW_CONNECTIONS false")
 	app := sidecarTo(t, s, "app")
