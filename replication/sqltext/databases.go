@@ -16,7 +16,8 @@ const (
 	CreateDatabase DatabaseVerb = iota + 1
 	DropDatabase
 	RenameDatabase
-	AlterDatabase // any other ALTER DATABASE
+	AlterDatabase   // any other ALTER DATABASE
+	CreateByExplain // an EXPLAIN ANALYZE that creates a relation in the session's database; the command has no name
 )
 
 // RunsAlone reports whether the server refuses such a command in a transaction block, and commits it at once.
@@ -47,22 +48,24 @@ type LocaleOptions struct{ Locale, Collate, Ctype, Provider, ICURules string }
 // DatabaseCommands returns those that the server would run for a query string, in their order. Creating or dropping a
 // database must be the only statement there. It leaves out names with Unicode escapes, and what routines and DO blocks run.
 func DatabaseCommands(text []byte) (all []DatabaseCommand) {
-	if !mentionsDatabase(text) {
+	if !mentionsWord(text, "database", len("data")) && !mentionsWord(text, "explain", len("e")) {
 		return nil
 	}
 	statements := lex(string(text), false).statements()
 	for _, s := range statements {
 		if c, ok := s.databaseCommand(); ok && (len(statements) == 1 || !c.Verb.RunsAlone()) {
 			all = append(all, c)
+		} else if s.createsByExplain() {
+			all = append(all, DatabaseCommand{Verb: CreateByExplain})
 		}
 	}
 	return all
 }
 
-// mentionsDatabase keeps nearly all texts from the lexer. It looks for the rarest letter of the word.
-func mentionsDatabase(text []byte) bool {
-	const word, before = "database", len("data")
-	for _, letter := range []byte("bB") {
+// mentionsWord keeps nearly all texts from the lexer. It looks for the rarest letter of a word in lower case, which has
+// some letters before it.
+func mentionsWord(text []byte, word string, before int) bool {
+	for _, letter := range [...]byte{word[before], word[before] - 'a' + 'A'} {
 		for at := before; at < len(text); at++ {
 			n := bytes.IndexByte(text[at:], letter)
 			if n < 0 {

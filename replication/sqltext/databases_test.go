@@ -6,6 +6,36 @@ import (
 	"testing"
 )
 
+func TestCreateByExplain(t *testing.T) {
+	for text, want := range map[string]bool{
+		"EXPLAIN ANALYZE CREATE TABLE t AS SELECT 1":                          true,
+		"BEGIN; explain analyse verbose create materialized view v AS SELECT": true,
+		"EXPLAIN (COSTS off, ANALYZE) CREATE UNLOGGED TABLE t AS SELECT 1":    true,
+		"EXPLAIN (ANALYZE 'on') WITH w AS (SELECT 1) SELECT * INTO t FROM w":  true,
+		"EXPLAIN ANALYZE SELECT 1 INTO temp":                                  true,
+		"EXPLAIN ANALYZE CREATE TABLE temp AS SELECT 1":                       true,
+
+		"EXPLAIN CREATE TABLE t AS SELECT 1":                            false,
+		"EXPLAIN (ANALYZE false, VERBOSE) CREATE TABLE t AS SELECT 1":   false,
+		"EXPLAIN (ANALYZE 0) CREATE TABLE t AS SELECT 1":                false,
+		"EXPLAIN ANALYZE CREATE LOCAL TEMP TABLE t AS SELECT 1":         false,
+		"EXPLAIN ANALYZE CREATE TEMPORARY TABLE t AS SELECT 1":          false,
+		"EXPLAIN ANALYZE CREATE TABLE IF NOT EXISTS pg_temp.t AS TABLE": false,
+		"EXPLAIN ANALYZE SELECT 1 INTO TEMP t":                          false,
+		"EXPLAIN ANALYZE WITH w AS (INSERT INTO t SELECT) SELECT":       false,
+		"EXPLAIN ANALYZE MERGE INTO t USING u ON true":                  false,
+		"EXPLAIN ANALYZE SELECT t.into, 'into' AS into FROM t":          false,
+		"SELECT 'EXPLAIN ANALYZE CREATE TABLE t AS SELECT'":             false,
+		"EXPLAIN (SELECT 1)": false,
+		"EXPLAIN ANALYZE":    false,
+		"EXPLAIN (ANALYZE":   false,
+	} {
+		if got := slices.Equal(DatabaseCommands([]byte(text)), []DatabaseCommand{{Verb: CreateByExplain}}); got != want {
+			t.Errorf("%s: %v, want %v", text, got, want)
+		}
+	}
+}
+
 func TestDatabaseCommands(t *testing.T) {
 	type commands = []DatabaseCommand
 	for text, want := range map[string]commands{

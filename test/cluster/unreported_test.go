@@ -31,6 +31,12 @@ func TestWhatNoEventReports(t *testing.T) {
 		"CREATE TABLE sorted (a int PRIMARY KEY, b int UNIQUE)", "CLUSTER sorted USING sorted_pkey",
 		"EXPLAIN ANALYZE CREATE MATERIALIZED VIEW viewed AS SELECT random()",
 		"EXPLAIN ANALYZE CREATE TABLE planned AS SELECT g, 'up'::mood FROM generate_series(1, 100000) g")
+	client := c.gatewayClient(c.Others(leader)[0], "gateway", "app", "")
+	wantRefusal(t, client.PgConn(), "EXPLAIN ANALYZE CREATE TABLE refused AS SELECT 1", "0A000")
+	if _, err := client.Exec(t.Context(), "EXPLAIN (ANALYZE) SELECT $1::int INTO refused", 1); err == nil || !strings.Contains(err.Error(), "within EXPLAIN ANALYZE") {
+		t.Errorf("a prepared statement: %v", err)
+	}
+	client.run("EXPLAIN CREATE TABLE refused AS SELECT 1", "EXPLAIN ANALYZE CREATE TEMP TABLE passing AS SELECT 1").leave()
 	const marked = "SELECT indexrelid::regclass FROM pg_index WHERE indisclustered"
 	each(c.Names, "SELECT string_agg(relname, ' ' ORDER BY relname) FROM pg_class WHERE relkind IN ('r', 'm') AND relowner = 'analyst'::regrole", "planned sorted viewed")
 	each(c.Names, marked, "sorted_pkey")

@@ -96,7 +96,7 @@ var All = []Feature{
 	{Name: "`CREATE TABLE AS`, `SELECT INTO`", Way: Replicated, SQL: []string{
 		"CREATE TABLE made AS SELECT g AS id, random() AS r, now() AS at FROM generate_series(1, 2000) g", "SELECT * INTO into_made FROM made WHERE id < 10", "CREATE TABLE bare AS TABLE made WITH NO DATA",
 		"DO $$ BEGIN CREATE TABLE inner_made AS SELECT 'x'::text COLLATE \"C\" AS t; END $$",
-		"EXPLAIN ANALYZE CREATE TABLE explained AS TABLE made", "CREATE INDEX ON explained (id)",
+		"DO $$ BEGIN EXECUTE 'EXPLAIN ANALYZE CREATE TABLE explained AS TABLE made'; END $$", "CREATE INDEX ON explained (id)",
 		"ALTER TABLE made ADD PRIMARY KEY (id)", "UPDATE made SET r = 0 WHERE id = 5",
 	}},
 	{Name: "`SET LOGGED`, `SET UNLOGGED`", Way: Replicated, SQL: []string{

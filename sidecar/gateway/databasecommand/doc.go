@@ -1,6 +1,6 @@
 // Package databasecommand has the region prepare a client's CREATE DATABASE, DROP DATABASE or ALTER DATABASE … RENAME before
 // the server runs it. The sidecar's own sessions would make the last two fail, and a copy too. The region can also refuse
-// an ALTER DATABASE that would keep these sessions out.
+// an ALTER DATABASE that would keep these sessions out, and an EXPLAIN ANALYZE that would create a relation.
 //
 // It works in the region of the server, on the connections that the sidecar opens for clients. So it covers the gateways
 // of all regions, and what it has begun depends neither on the client nor on that client's gateway.

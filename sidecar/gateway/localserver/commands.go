@@ -24,16 +24,28 @@ const prepareWithin = 2 * time.Minute
 
 var errCancelled = &pgconn.PgError{Code: "57014", Message: "canceling statement due to user request"}
 
+// errUnreported refuses a relation whose definition would reach the log only after its COMMIT has returned.
+var errUnreported = &pgconn.PgError{Code: refusal.CodeNotSupported, Message: "cannot replicate a table or materialized view that is created within EXPLAIN ANALYZE",
+	Hint: "Explain the query alone, or create a temporary table."}
+
 // commands prepares those of one session that create, drop or rename a database.
 type commands struct {
 	local    *Server
 	key      pgwire.CancelKey
 	database string // of the session
 	writes   bool
+
+	replicated bool // the session's database is
 }
 
 // prepare implements databasecommand.PrepareFunc.
 func (c commands) prepare(ctx context.Context, command sqltext.DatabaseCommand) (prepared databasecommand.Prepared, err error) {
+	if command.Verb == sqltext.CreateByExplain {
+		if c.replicated {
+			return prepared, errUnreported
+		}
+		return prepared, nil
+	}
 	h := c.local
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -360,7 +360,7 @@ func (a *localAttempt) loginAt(ctx context.Context, address way, proof *routing.
 	b.Greeting = append(b.Greeting, lostMarkers(a.local.prober.Report())...)
 	b.Greeting = append(b.Greeting, a.target.markers()...)
 	if !pgwire.IsReplication(a.request.Parameters) {
-		conn = databasecommand.Watch(conn, b.Greeting, commands{local: a.local, key: b.Key, database: a.target.name, writes: a.request.Writes}.prepare)
+		conn = databasecommand.Watch(conn, b.Greeting, commands{local: a.local, key: b.Key, database: a.target.name, writes: a.request.Writes, replicated: a.target.replicated}.prepare)
 	}
 	if b.tag != 0 {
 		b.routines = a.local.routines(ctx, a.target.id)
