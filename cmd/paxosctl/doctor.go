@@ -38,8 +38,8 @@ counts how many more regions may fail before writes stop.
 The urgent checks come first. If a busy server does not answer them all within --timeout,
 a warning names what was not examined.
 
-A note names a sign that a program may get wrong answers, such as track_commit_timestamp
-= on. It changes no exit code, and the JSON has it under "notes".
+A note names a sign that a program may get wrong answers, such as a column of the
+type pg_lsn. It changes no exit code, and the JSON has it under "notes".
 
 With --schema one region also restores its schema, without rows, into a scratch database
 on its own server, as seeding would, and drops that again. It finds objects that would keep

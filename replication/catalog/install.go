@@ -89,6 +89,7 @@ var objectFiles = []string{
 	"history",
 	"slots",
 	"outcome",
+	"status",
 	"draws",
 	"marks",
 	"unlogged",

@@ -231,7 +231,7 @@ func TestOutcomeOfAnIDThatWasAssignedAgain(t *testing.T) {
 		continue
 	}
 	want := "unknown"
-	if query[bool](t, client, "SELECT pg_xact_status(xid) = 'aborted' FROM quorate.parse_transaction_id($1)", lost) {
+	if query[bool](t, own, "SELECT pg_xact_status(xid) = 'aborted' FROM quorate.parse_transaction_id($1)", lost) {
 		want = "never" // a background process has happened to write the id to the disk
 	}
 

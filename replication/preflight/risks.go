@@ -41,13 +41,6 @@ const keyReaders = `SELECT quote_ident(r.rolname) FROM pg_roles r
 // has more power than on such a server.
 var (
 	serverRisks = []change{{
-		name:  "commit_timestamps",
-		query: "SELECT 'track_commit_timestamp' WHERE current_setting('track_commit_timestamp')::bool",
-		text:  "in a follower and after a change of leader, pg_xact_commit_timestamp returns the time of another transaction or none, and a program may use it because this setting is on",
-		mend:  "have the program order changes by their xid8 or read the change feed, and use no Watch API of SpiceDB; if no program needs the setting, turn it off" + seeIDs,
-
-		ofServer: true,
-	}, {
 		name:  "key_readers",
 		query: keyReaders,
 		text:  "these roles are no superusers, but can read the key that signs schema changes, and so make the other regions run commands as any role",

@@ -12,9 +12,9 @@ import (
 
 func TestRisks(t *testing.T) {
 	t.Parallel()
-	server := postgrestest.Start(t, map[string]string{"track_commit_timestamp": "on"})
+	server := postgrestest.Start(t, nil)
 	own := postgrestest.Connect(t, server, "postgres")
-	want := map[string]string{"commit_timestamps": "track_commit_timestamp"}
+	want := map[string]string{}
 	check := func() {
 		t.Helper()
 		notes, err := preflight.Risks(ctx(t), own, true, nil)

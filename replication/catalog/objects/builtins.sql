@@ -1,5 +1,6 @@
 -- Neither triggers nor event triggers see the built-in functions that write large objects, logical messages and replication
--- origins, nor setval. And inet_client_addr describes the sidecar's connection. PostgreSQL finds a built-in function by its oid, whatever the
+-- origins, nor setval. And inet_client_addr describes the sidecar's connection, and pg_xact_status another transaction.
+-- PostgreSQL finds a built-in function by its oid, whatever the
 -- catalog says of it, while clients look it up by name. So each gives its name to a wrapper, which runs as the caller and calls
 -- it as quorate_NAME. A dump contains neither.
 
@@ -51,6 +52,14 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $list$
         (25, 'setval', 'regclass, bigint', quorate.at_newest_level(), sets),
         (26, 'setval', 'regclass, bigint, boolean', quorate.at_newest_level(), sets)
       ) w (number, name, arguments, due, body) WHERE w.due
+    UNION ALL
+    SELECT (16350 + s.number)::oid, s.name, s.arguments, format('IF NOT quorate.is_sidecar() THEN PERFORM quorate.require_own_id(%s, %L); END IF; %s', s.id, s.name, s.answer)
+      FROM (VALUES
+        (27, 'pg_xact_status', 'xid8', 'least($1::text::numeric, 9e18)::bigint', 'RETURN ORIGINAL;'),
+        (28, 'txid_status', 'bigint', '$1', 'RETURN ORIGINAL;'),
+        (29, 'pg_xact_commit_timestamp', 'xid', 'quorate.whole_id($1)', 'RETURN ORIGINAL;'),
+        (30, 'pg_xact_commit_timestamp_origin', 'xid', 'quorate.whole_id($1)', 'SELECT * INTO "timestamp", roident FROM ORIGINAL;')
+      ) s (number, name, arguments, id, answer) WHERE quorate.at_newest_level()
     UNION ALL
     SELECT (16350 + o.number)::oid, o.name, o.arguments, format('IF quorate.is_sidecar() THEN %1$s ORIGINAL; ELSE %1$s %2$s; END IF;', o.verb, o.call)
       FROM (VALUES
@@ -203,7 +212,7 @@ BEGIN
     FOR f IN SELECT p.oid, due.body FROM pg_proc p, regexp_match(p.prosrc, '^SELECT pg_catalog[.](?:quorate_)?([a-z_]+)(.*)') called,
                     concat('SELECT pg_catalog.', coalesce((SELECT o.proname FROM pg_proc o WHERE o.proname = ('quorate_' || called[1])::name AND o.oid < 16320 LIMIT 1), called[1]),
                            called[2]) due (body)
-              WHERE p.proname IN ('set_progress', 'own_progress', 'setval') AND p.pronamespace = 'quorate'::regnamespace AND p.prosrc <> due.body LOOP
+              WHERE p.proname IN ('set_progress', 'own_progress', 'setval', 'xact_status') AND p.pronamespace = 'quorate'::regnamespace AND p.prosrc <> due.body LOOP
         UPDATE pg_proc SET prosrc = f.body WHERE oid = f.oid;
     END LOOP;
 END $$;

@@ -149,7 +149,7 @@ BEGIN
         RETURN coalesce(later = 0, false);
     END IF;
     BEGIN
-        RETURN pg_xact_status((top + later)::text::xid8) IS NOT DISTINCT FROM 'in progress';
+        RETURN quorate.xact_status((top + later)::text::xid8) IS NOT DISTINCT FROM 'in progress';
     EXCEPTION WHEN invalid_parameter_value THEN
         RETURN false; -- a frozen row keeps an id that seems to be in the future
     END;

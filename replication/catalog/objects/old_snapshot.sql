@@ -13,7 +13,7 @@ BEGIN
         RETURN false;
     END IF;
     BEGIN
-        RETURN pg_xact_status((oldest + later)::text::xid8) IS NOT DISTINCT FROM 'committed';
+        RETURN quorate.xact_status((oldest + later)::text::xid8) IS NOT DISTINCT FROM 'committed';
     EXCEPTION WHEN invalid_parameter_value THEN
         RETURN false; -- a very old id seems to be in the future
     END;

@@ -4,3 +4,4 @@
 CREATE OR REPLACE FUNCTION quorate.set_progress(pg_lsn, timestamptz) RETURNS void LANGUAGE sql AS 'SELECT pg_catalog.pg_replication_origin_xact_setup($1, $2)';
 CREATE OR REPLACE FUNCTION quorate.own_progress(boolean) RETURNS pg_lsn LANGUAGE sql AS 'SELECT pg_catalog.pg_replication_origin_session_progress($1)';
 CREATE OR REPLACE FUNCTION quorate.setval(regclass, bigint, boolean DEFAULT true) RETURNS bigint LANGUAGE sql AS 'SELECT pg_catalog.setval($1, $2, $3)';
+CREATE OR REPLACE FUNCTION quorate.xact_status(xid8) RETURNS text LANGUAGE sql AS 'SELECT pg_catalog.pg_xact_status($1)';

@@ -174,7 +174,7 @@ DECLARE
     written  pg_lsn;
 BEGIN
     BEGIN
-        became := pg_xact_status(xid);
+        became := quorate.xact_status(xid);
     EXCEPTION WHEN invalid_parameter_value THEN
         RETURN 'unknown'; -- no transaction has had this number yet
     END;

@@ -44,7 +44,7 @@ BEGIN
     bound := first + least(greatest(age(pg_snapshot_xmax(snapshot)::xid), 0), 10000);
     RETURN (SELECT format('%s:%s:%s', coalesce(min(x.id), bound), bound, string_agg(x.id::text, ',' ORDER BY x.id))
               FROM (SELECT pg_snapshot_xip(snapshot)::text::bigint UNION ALL SELECT generate_series(first, bound - 1)) x (id)
-             WHERE pg_xact_status(x.id::text::xid8) = 'in progress');
+             WHERE quorate.xact_status(x.id::text::xid8) = 'in progress');
 END $$;
 
 -- unseen returns the transactions that a snapshot does not show, also all future ones, without the running one.

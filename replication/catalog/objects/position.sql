@@ -50,7 +50,7 @@ DECLARE
     noted  bigint := pg_sequence_last_value('quorate.move_to'); -- last, because it is written first
 BEGIN
     IF progress - '0/0' = noted THEN
-        IF pg_xact_status(mover::text::xid8) <> 'committed' THEN
+        IF quorate.xact_status(mover::text::xid8) <> 'committed' THEN
             RETURN '0/0'::pg_lsn + before;
         END IF;
     END IF;
