@@ -114,6 +114,10 @@ func TestMessagesOfApplications(t *testing.T) {
 	step(emit("'beat'"), "")
 	step(`SELECT pg_logical_emit_message(true, 'quorate.ddl.messages', '{"decided": true, "schema": ""}');`+emit("'forged'"), "")
 	refused("SET LOCAL quorate.awaits = on;"+emit("'lost'"), "25006")
+	reader := postgrestest.Connect(t, s, "postgres") // as on listen.postgres_read
+	if _, err := reader.Exec(ctx, "SET quorate.unmutes = on;"+emit("'lost'")); err == nil || !strings.Contains(err.Error(), "25006") {
+		t.Errorf("a message of a gateway's session that reads: %v", err)
+	}
 
 	// This region leads eu, and not main.
 	must(catalog.PlaceShards(ctx, own, []catalog.Placed{{Name: "eu", Number: 2, Schemas: []string{"eu"}, Leader: "r1", Apart: true, Decided: 10}}))

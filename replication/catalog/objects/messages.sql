@@ -4,7 +4,7 @@
 -- region's role is by then.
 --
 -- Where the region takes no writes a message stays local, as a heartbeat on a follower must. But a
--- session of listen.postgres, which quorate.awaits marks, is refused.
+-- gateway's session, which has quorate.unmutes or quorate.awaits, is refused.
 --
 -- Beside shards the messages go where the transaction's rows go. The mark only names the log for
 -- the case that it writes none, and capture holds the messages in memory until the first row.
@@ -15,7 +15,7 @@ DECLARE
     held_max CONSTANT bigint := 16 << 20;
     command  CONSTANT text := 'pg_logical_emit_message';
     noted    CONSTANT text := nullif(current_setting('quorate.messages', true), '');
-    writer   CONSTANT boolean := coalesce(current_setting('quorate.awaits', true) = 'on', false);
+    gateway  CONSTANT boolean := current_setting('quorate.unmutes', true) IS NOT NULL OR coalesce(current_setting('quorate.awaits', true) = 'on', false);
     wanted   CONSTANT text := coalesce(nullif(current_setting('quorate.wrote', true), ''), current_setting('quorate.shard', true));
     log      text;
     decided  boolean := true;
@@ -26,7 +26,7 @@ BEGIN
         RETURN;
     END IF;
     IF NOT EXISTS (SELECT FROM quorate.shard) THEN
-        IF NOT writer AND NOT quorate.is_open() THEN
+        IF NOT gateway AND NOT quorate.is_open() THEN
             RETURN;
         END IF;
         PERFORM quorate.pass(command, 0);
@@ -39,11 +39,11 @@ BEGIN
         END IF;
         -- The gateway may have placed the session by other means than its option.
         FOR own IN SELECT s.name FROM (SELECT name, number FROM quorate.shard WHERE apart UNION ALL SELECT quorate.shard(), 0) s
-                    WHERE writer OR s.number = 0 OR s.name = wanted ORDER BY (s.name = wanted) IS NOT TRUE, s.number LOOP
+                    WHERE gateway OR s.number = 0 OR s.name = wanted ORDER BY (s.name = wanted) IS NOT TRUE, s.number LOOP
             log := quorate.gate(own);
             EXIT WHEN log IS NOT NULL;
         END LOOP;
-        decided := held > held_max OR log IS NULL AND writer
+        decided := held > held_max OR log IS NULL AND gateway
             OR coalesce(pg_current_xact_id_if_assigned()::text::bigint < (SELECT o.horizon FROM quorate.opening o WHERE o.shard = log), false);
         IF decided THEN
             PERFORM quorate.enter(coalesce(log, quorate.shard()), command); -- which refuses in the last two cases
