@@ -10,25 +10,28 @@ import (
 // runs, other than as a quoted value or the quoted name of a table. Its caller can then have it do anything. text has the
 // names of the arguments that can hold SQL, a semicolon, and the body.
 func RoutineRunsArgument(text string) bool {
+	arguments, body := splitRoutine(text)
+	return len(arguments) > 0 && carriersOf(arguments).flow(body.clauses(), func(tokens) bool { return true })
+}
+
+// splitRoutine takes the text of RoutineRunsArgument.
+func splitRoutine(text string) (arguments, body tokens) {
 	ts := lex(text, false)
 	head := slices.IndexFunc(ts, func(t token) bool { return t.is(";") })
-	if head <= 0 {
-		return false
-	}
-	from := carriers{}
-	for _, t := range ts[:head] {
-		from[t.text] = true
-	}
-	clauses := ts[head+1:].clauses()
-	for known := 0; known < len(from); { // a loop may use a variable above its assignment
-		known = len(from)
+	return ts[:max(0, head)], ts[head+1:]
+}
+
+// flow follows the carriers through the assignments of a body, and reports whether one reaches a command that counts.
+func (c carriers) flow(clauses []tokens, counts func(executed tokens) bool) bool {
+	for known := -1; known < len(c.names); { // a loop may use a variable above its assignment
+		known = len(c.names)
 		for _, clause := range clauses {
-			if from.reach(clause.executed()) {
+			if executed := clause.executed(); c.reach(executed) && counts(executed) {
 				return true
 			}
-			if from.reach(clause) {
+			if c.reach(clause) {
 				for _, name := range clause.assigned() {
-					from[name] = true
+					c.names[name] = !c.harmless[name]
 				}
 			}
 		}
@@ -94,8 +97,20 @@ func (ts tokens) assigned() (names []string) {
 	return names
 }
 
-// carriers are the names of the arguments, and of the variables that may have got a part of one.
-type carriers map[string]bool
+// carriers are what may hold a text that the body of a routine does not show.
+type carriers struct {
+	names    map[string]bool // of the arguments, and of the variables that may have got a part of a carrier
+	data     bool            // the results of queries and of functions count too
+	harmless map[string]bool // variables whose types cannot hold SQL
+}
+
+func carriersOf(arguments tokens) carriers {
+	c := carriers{names: map[string]bool{}}
+	for _, t := range arguments {
+		c.names[t.text] = true
+	}
+	return c
+}
 
 // reach reports whether a carrier may become SQL in the value of an expression. Any argument that is given by its
 // number counts.
@@ -117,7 +132,9 @@ func (c carriers) reach(ts tokens) bool {
 				return true
 			}
 			i = ts.closing(i + 1)
-		case t.is("$"), t.identifier() && c[t.text]:
+		case c.data && call && t.is("to_char") && ts[i+2:].argument(1).at(0).kind == literal:
+			i = ts.closing(i + 1)
+		case t.is("$"), t.identifier() && c.names[t.text], c.data && t.fetchesData(call):
 			return true
 		}
 	}

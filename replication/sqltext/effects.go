@@ -12,7 +12,7 @@ type Effects struct {
 	// Sets says that it may make one of these.
 	Sets bool
 	// Computed says that it may make a setting whose name is not in the text, and Lasting that this
-	// setting may outlive the transaction.
+	// setting may outlive the transaction. The seed of random() counts as a lasting one, because it cannot be read.
 	Computed, Lasting bool
 	// Parameters are the numbers of those whose values name a lasting setting; see Prepared.
 	Parameters []int
@@ -68,7 +68,11 @@ func (e *Effects) read(text string, in scope) {
 		e.Computed, e.Lasting = true, true
 		return
 	}
-	e.scan(lex(text, false), in)
+	ts := lex(text, false)
+	e.scan(ts, in)
+	if in.procedural && in.depth > 0 && ts.runsData(nil) { // the body of a DO
+		e.Computed, e.Lasting = true, true
+	}
 	if in.depth == 0 && strings.Contains(text, `\`) {
 		e.scan(lex(text, true), in)
 	}
@@ -90,6 +94,7 @@ func (e *Effects) scan(ts tokens, in scope) {
 					e.read(t.text, scope{depth: in.depth + 1, procedural: do, dynamic: executes && !do, appended: appended})
 				}
 			case t.is("set"):
+				e.Lasting = e.Lasting || !in.quotedOnly() && !in.appended && s.setsSeed(i)
 				e.set(s[i+1:], in.dynamic && i == 0 && (!in.appended || n > 0 || ts[0].is(";")))
 			case t.is("load") && i == 0 && s.at(1).kind == literal && !in.quotedOnly(): // a library may do anything
 				e.Computed, e.Lasting, e.Loads = true, true, true
@@ -97,7 +102,7 @@ func (e *Effects) scan(ts tokens, in scope) {
 				name, _ := s[i+1:].name()
 				e.add(name)
 			case t.is("execute") && in.procedural && !defines:
-				if !ts.commandKnown(s[i+1:]) {
+				if !ts.commandIs(s[i+1:], func(token) bool { return true }) {
 					e.Computed, e.Lasting = true, true
 				}
 			case t.identifier() && s.at(i+1).is("(") && !defines:
@@ -121,6 +126,15 @@ func (e *Effects) set(ts tokens, fragment bool) {
 	if fragment && !whole && !listed {
 		e.Computed, e.Lasting = true, e.Lasting || !local
 	}
+}
+
+// setsSeed reports whether the word SET at an index is the command that seeds random(). No other server can be given that state.
+func (ts tokens) setsSeed(i int) bool {
+	name := i + 1
+	if ts.at(name).isAny("session", "local") {
+		name++
+	}
+	return ts.at(name).is("seed") && !slices.ContainsFunc(ts[:i], func(t token) bool { return t.is("update") })
 }
 
 // name reads identifiers with dots between them, and returns how many tokens that took.
@@ -166,10 +180,12 @@ func (e *Effects) call(function string, rest tokens, in scope) {
 	case "current_setting":
 		name, _ := rest.argument(0).constant()
 		e.add(name)
+	case "setseed":
+		e.Lasting = e.Lasting || !in.quotedOnly()
 	case "set_config":
 		name, ok := rest.argument(0).constant()
 		if ok && !(in.dynamic && strings.Contains(name, "%")) {
-			e.Sets, e.Lasting = e.add(name) || e.Sets, e.Lasting || IsHidden(name) && !rest.argument(2).isTrue()
+			e.Sets, e.Lasting = e.add(name) || e.Sets, e.Lasting || IsHidden(name) && !rest.argument(2).isTrue() || Lower(name) == "seed"
 			return
 		}
 		if n := rest.argument(0).parameter(); n > 0 && in.bound && !rest.argument(2).isTrue() {
@@ -240,10 +256,10 @@ func (ts tokens) parameter() (n int) {
 
 func (ts tokens) isTrue() bool { return len(ts) == 1 && ts[0].is("true") }
 
-// commandKnown reports whether the string that EXECUTE runs begins with a command that stands in
-// the routine, of which ts are all tokens. Such constants are read on their own.
-func (ts tokens) commandKnown(expression tokens) bool {
-	if t := expression.at(0); t.is("function") || t.is("procedure") || expression.beginsWithCommand() {
+// commandIs reports whether the string that EXECUTE runs begins with a word that stands in
+// the routine, of which ts are all tokens, and that passes a test. Such constants are read on their own.
+func (ts tokens) commandIs(expression tokens, passes func(first token) bool) bool {
+	if t := expression.at(0); t.is("function") || t.is("procedure") || expression.beginsWithCommand(passes) {
 		return true // the first two are of CREATE TRIGGER
 	}
 	variable, next := expression.at(0), expression.at(1)
@@ -268,7 +284,7 @@ func (ts tokens) commandKnown(expression tokens) bool {
 		if !value.at(0).is("=") || value.at(1).identifier() && value[1].text == variable.text {
 			continue // no assignment, or one that appends
 		}
-		if !value[1:].beginsWithCommand() {
+		if !value[1:].beginsWithCommand(passes) {
 			return false
 		}
 		assigned = true
@@ -277,8 +293,8 @@ func (ts tokens) commandKnown(expression tokens) bool {
 }
 
 // beginsWithCommand reports whether the value of an expression begins with a whole word that is
-// constant.
-func (ts tokens) beginsWithCommand() bool {
+// constant, and passes a test.
+func (ts tokens) beginsWithCommand(passes func(first token) bool) bool {
 	i := 0
 	for ts.at(i).is("(") || ts.at(i).is("format") || ts.at(i).is("concat") || ts.at(i).is("pg_catalog") || ts.at(i).is(".") {
 		i++
@@ -288,5 +304,5 @@ func (ts tokens) beginsWithCommand() bool {
 	}
 	command := lex(ts[i].text, false)
 	alone := !ts.at(i+1).is("|") && !ts.at(i+1).is(",")
-	return command.at(0).kind == keyword && !command[0].is("do") && (alone || command[0].end < len(ts[i].text) && ts[i].text[command[0].end] != '%')
+	return command.at(0).kind == keyword && !command[0].is("do") && passes(command[0]) && (alone || command[0].end < len(ts[i].text) && ts[i].text[command[0].end] != '%')
 }

@@ -52,6 +52,10 @@ func TestEffects(t *testing.T) {
 		{text: "SELECT ts_rewrite(q, $1)", unknown: true},
 		{text: "SELECT ts_rewrite(q, 'TABLE aliases'), ts_rewrite(q, a, b)"},
 		{text: "LOAD 'auto_explain'", unknown: true},
+		{text: "DO $$BEGIN EXECUTE 'SELECT ' || (TABLE stored); END$$", unknown: true},
+		{text: "SELECT setseed($1)", unknown: true}, {text: "SET SESSION seed TO 0.5", unknown: true}, {text: "SELECT set_config('seed', '0', true)", unknown: true},
+		{routine: true, text: "BEGIN SET seed = 0; END", unknown: true},
+		{text: "UPDATE games SET seed = 1, note = 'setseed(1); SET seed = 1'"},
 		{text: "SET a." + strings.Repeat("b", 70) + " = 1", names: "a." + strings.Repeat("b", 63)},
 	} {
 		e := Statement(tc.text)

@@ -138,7 +138,7 @@ func runsArgument(function string) bool {
 
 // mayBeginCommand reports whether the string constant at an index may be run as the beginning of a command: it
 // follows EXECUTE, is assigned to a variable that does, or is added to a piece that has ended a statement. Where a
-// command begins in any other way, commandKnown is false.
+// command begins in any other way, commandIs is false.
 func (ts tokens) mayBeginCommand(i int) bool {
 	j := i - 1
 	for ts.at(j).isAny("(", "format", "concat", "pg_catalog", ".") {

@@ -15,6 +15,11 @@ func testBoundNames(t *testing.T, all *regions) {
 	all.elect("r1")
 	all.exec(t, "CREATE SCHEMA hiding",
 		"CREATE FUNCTION hiding.evaluate(e text) RETURNS void LANGUAGE plpgsql AS $$BEGIN EXECUTE 'SELECT ' || e; END$$",
+		"CREATE TABLE hiding.stored AS SELECT $$set_config('app.bound', 'b', false)$$ AS e",
+		"CREATE FUNCTION hiding.enter() RETURNS void LANGUAGE plpgsql AS $$BEGIN EXECUTE 'SELECT ' || (TABLE hiding.stored); END$$",
+		"CREATE FUNCTION hiding.quote() RETURNS void LANGUAGE plpgsql AS $$BEGIN EXECUTE format('SELECT %L', (TABLE hiding.stored)); END$$",
+		"CREATE FUNCTION hiding.extended() RETURNS void LANGUAGE plpgsql AS $$BEGIN EXECUTE 'SELECT ' || (SELECT 1); END$$",
+		"CREATE EXTENSION tcn SCHEMA hiding; ALTER EXTENSION tcn ADD FUNCTION hiding.extended",
 		"CREATE FUNCTION hiding.alias(text, text, bool) RETURNS text LANGUAGE internal AS 'set_config_by_name'")
 	defer all.exec(t, "DROP SCHEMA hiding CASCADE")
 	type call []any
@@ -34,6 +39,10 @@ func testBoundNames(t *testing.T, all *regions) {
 		{[]call{{"SELECT hiding.evaluate($1)", exec, strings.Repeat(" ", 100_000) + "SET_CONFIG('app.bound', 'b', false)"}}, refusal.CodeAdminShutdown},
 		{[]call{{"SELECT query_to_xml($1 || $2, true, true, '')", exec, "SELECT set_", "config('app.bound', 'b', false)"}}, refusal.CodeAdminShutdown},
 		{[]call{{"SELECT hiding.alias($1, 'b', false)", exec, name}}, refusal.CodeAdminShutdown},
+		{[]call{{"SELECT hiding.enter()", simple}}, refusal.CodeAdminShutdown},
+		{[]call{{"SELECT hiding.evaluate(e) FROM hiding.stored", simple}}, refusal.CodeAdminShutdown},
+		{[]call{{"SELECT hiding.quote(), hiding.extended()", simple}}, ""},
+		{[]call{{"SELECT setseed(0.5)", simple}}, refusal.CodeAdminShutdown},
 		{[]call{{"SET dynamic_library_path = '/x'; SET ROLE boss", simple}}, refusal.CodeAdminShutdown},
 	}
 	var conns []*pgx.Conn

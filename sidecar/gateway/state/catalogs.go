@@ -68,8 +68,9 @@ const textArguments = `SELECT pg_catalog.string_agg(pg_catalog.quote_ident(COALE
 	JOIN pg_catalog.pg_type t ON t.oid = a.type
 	WHERE COALESCE(a.mode, 'i') IN ('i', 'b', 'v') AND (t.typcategory NOT IN ('N', 'B', 'D', 'T') AND t.typname <> 'uuid' OR t.typname IN ('regproc', 'regprocedure'))`
 
-// routineRows lists the texts of routines with their languages, the bodies that may run an argument, the routines in C
-// that may change anything, and the routines that depend on others. A routine may have several texts.
+// routineRows lists the texts of routines with their languages, the bodies that may assemble SQL and whether they
+// belong to an extension, the routines in C that may change anything, and the routines that depend on others. A routine may have
+// several texts.
 const routineRows = `
 	UNION ALL SELECT 'routine', ` + routine + `, p.prosrc, l.lanname::pg_catalog.text FROM ` + userRoutines + `
 	UNION ALL SELECT 'routine', ` + routine + `, pg_catalog.concat('SELECT ', pg_catalog.pg_get_function_arguments(p.oid)), 'sql'
@@ -77,8 +78,9 @@ const routineRows = `
 	UNION ALL SELECT 'routine', ` + routine + `, pg_catalog.concat('SELECT ', p.proconfig), 'sql' FROM ` + userRoutines + ` WHERE p.proconfig IS NOT NULL
 	UNION ALL SELECT 'routine', ` + routine + `, 'SELECT set_config($1, $2, $3)', 'sql' FROM pg_catalog.pg_proc p WHERE p.oid >= 16384 AND (p.prosrc = 'set_config_by_name'
 		OR p.oid IN (SELECT aggfnoid::pg_catalog.oid FROM pg_catalog.pg_aggregate WHERE 2078 IN (aggtransfn::pg_catalog.oid, aggfinalfn::pg_catalog.oid)))
-	UNION ALL SELECT 'executes', ` + routine + `, pg_catalog.concat((` + textArguments + `), ';', p.prosrc), '' FROM ` + userRoutines + `
-		WHERE l.lanname = 'plpgsql' AND p.pronargs > 0 AND pg_catalog.strpos(pg_catalog.lower(p.prosrc COLLATE pg_catalog."C"), 'execute') > 0
+	UNION ALL SELECT 'executes', ` + routine + `, pg_catalog.concat((` + textArguments + `), ';', p.prosrc), (SELECT pg_catalog.count(*) > 0 FROM pg_catalog.pg_depend d
+			WHERE d.classid = 'pg_catalog.pg_proc'::pg_catalog.regclass AND d.objid = p.oid AND d.deptype = 'e')::pg_catalog.text FROM ` + userRoutines + `
+		WHERE l.lanname = 'plpgsql' AND pg_catalog.strpos(pg_catalog.lower(p.prosrc COLLATE pg_catalog."C"), 'execute') > 0
 	UNION ALL SELECT 'compiled', ` + routine + `, '', '' FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_language l ON l.oid = p.prolang AND l.lanname IN ('c', 'internal')
 		WHERE p.provolatile = 'v' AND p.prokind <> 'a' AND ` + notOwn + `
 		AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_extension e ON e.oid = d.refobjid

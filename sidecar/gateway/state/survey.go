@@ -129,10 +129,7 @@ func (f *findings) take(kind, oid, name, text, detail string) {
 	case "routine":
 		f.takeRoutine(oid, detail, text)
 	case "executes":
-		if sqltext.RoutineRunsArgument(text) {
-			f.changers, f.weakeners = append(f.changers, oid), append(f.weakeners, oid)
-			f.routines.callers[sqltext.AnyTarget] = append(f.routines.callers[sqltext.AnyTarget], oid)
-		}
+		f.takeAssembler(oid, text, detail == "true")
 	case "rules":
 		f.survey.seesProtocol = true
 	case "compiled":
@@ -170,6 +167,19 @@ func (f *findings) takeRoutine(oid, language, body string) {
 	text := []byte(body)
 	note(&f.lockers, sqltext.Mentions(text, "_advisory_xact_"))
 	f.survey.seesProtocol = f.survey.seesProtocol || sqltext.Mentions(text, "statement_timestamp") || sqltext.Mentions(text, "current_query")
+}
+
+// takeAssembler takes a routine with the word EXECUTE. Those of extensions, such as PostGIS and pg_partman, fill in names and values
+// from their own tables, and make no settings for the application.
+func (f *findings) takeAssembler(oid, text string, ofExtension bool) {
+	runsData := !ofExtension && sqltext.RoutineRunsData(text)
+	if runsData {
+		f.setters = append(f.setters, oid)
+	}
+	if runsData || sqltext.RoutineRunsArgument(text) {
+		f.changers, f.weakeners = append(f.changers, oid), append(f.weakeners, oid)
+		f.routines.callers[sqltext.AnyTarget] = append(f.routines.callers[sqltext.AnyTarget], oid)
+	}
 }
 
 // takeExpression takes one that calls a function for settings or advisory locks. writes says that this is not only

@@ -76,7 +76,7 @@ func (u *Usage) statement(text []byte, cut bool, name []byte, watched string, li
 		switch string(folded[:n]) {
 		case "set", "set_config":
 			reads, sets = true, true
-		case "reset", "show", "current_setting", "load", "query_to_xml", "query_to_xml_and_xmlschema", "ts_stat", "ts_rewrite":
+		case "reset", "show", "setseed", "current_setting", "load", "query_to_xml", "query_to_xml_and_xmlschema", "ts_stat", "ts_rewrite":
 			reads = true
 		case "do":
 			reads, calls = true, true
