@@ -102,6 +102,7 @@ func (p *process) serve(ctx context.Context, id cluster.Identity, engine *consen
 	p.back.run(parts)
 	p.member.Serve(parts)
 	p.gateway.Local().ServeDatabases(parts.region.Routes())
+	p.gateway.FollowSchema(parts.region.SchemaChanges)
 	p.gateway.Join(parts.region.Routes(), id.ClusterID)
 
 	asked := ctx // ends when the sidecar is asked to stop; the parts below continue until it has handed over leadership

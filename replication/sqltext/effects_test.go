@@ -87,6 +87,7 @@ func FuzzLex(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		Routine("plpgsql", text)
+		RoutineReferences("plpgsql", text)
 		end := 0
 		for _, one := range lex(text, true) {
 			if one.start < end || one.end <= one.start || one.end > len(text) {

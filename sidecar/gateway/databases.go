@@ -30,6 +30,7 @@ type database struct {
 	traces  state.Traces
 
 	routines       atomic.Pointer[state.Survey] // in this region's server; nil: there is none, or it was not asked yet
+	schema         surveyedSchema
 	listenRoutines listenRoutines
 	served         localserver.Routines // for the sessions that this region's server runs
 	notifications  *notify.Hub

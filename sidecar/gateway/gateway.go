@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -60,6 +61,8 @@ type Gateway struct {
 	new      *freshness // of this region
 	others   otherRegions
 	writers  writers
+
+	countSchemaChanges atomic.Pointer[func() uint64] // see FollowSchema
 
 	first        *database
 	further      databases

@@ -173,7 +173,7 @@ func (s *session) upwards(in *readbuffer.Buffer, p []byte) (up []byte, rest bool
 		s.endLocked(why)
 		return nil, rest
 	}
-	return p[:n], rest
+	return s.track.Refuse(p[:n]), rest
 }
 
 // mustEnd says why the server must not get what the client has sent; nil: it may. The caller holds mu.

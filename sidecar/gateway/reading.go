@@ -26,6 +26,7 @@ import (
 type reading struct {
 	gateway *Gateway
 	ctx     context.Context
+	chosen  bool // the session has begun with a level of its client, its role or its database
 
 	level  level
 	waited bool               // the session has had another level than local
@@ -52,11 +53,13 @@ func (g *Gateway) beginReading(s *session) error {
 	parameters := maps.Clone(s.request.Parameters)
 	chosen := cmp.Or(parameters[routing.ReadSetting], localserver.LevelIn(s.backend.Greeting))
 	parameters[routing.ReadSetting] = cmp.Or(chosen, routing.LocalLevel)
-	if chosen == "" && !s.request.Writes && s.replicated && !g.apart(s) {
+	if !s.request.Writes && s.replicated && !g.apart(s) {
 		s.track.WatchSnapshots(s.database.snapshotReaders)
+		s.track.UseScreen(screen{gateway: g, session: s})
+		g.awaitSurvey(s.ctx, s.database)
 	}
 	level, err := g.levelOf(parameters)
-	s.request.Parameters, s.reading = parameters, &reading{gateway: g, ctx: s.ctx, level: level, waited: level.since != nil}
+	s.request.Parameters, s.reading = parameters, &reading{gateway: g, ctx: s.ctx, chosen: chosen != "", level: level, waited: level.since != nil}
 	return err
 }
 
@@ -79,10 +82,15 @@ func (d *database) snapshotReaders() tracker.SnapshotReaders {
 // chosen a level. See decision 0240. The caller holds mu.
 func (s *session) levelFor(p []byte) level {
 	asked := s.reading.level
-	if asked.name == routing.LocalLevel && !s.track.ChoseLevel() && s.track.ReadsSnapshot(p) {
+	if asked.name == routing.LocalLevel && !s.choseLevel() && s.track.ReadsSnapshot(p) {
 		return level{since: time.Now}
 	}
 	return asked
+}
+
+// choseLevel reports whether the session reads at a level of its own choice. The caller holds mu.
+func (s *session) choseLevel() bool {
+	return s.reading.chosen || s.reading.level.name != routing.LocalLevel || s.track.ChoseLevel()
 }
 
 // interrupt ends the wait for newer data, if there is one. The caller holds session.mu.

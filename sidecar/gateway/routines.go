@@ -54,7 +54,7 @@ func (g *Gateway) watchRoutines(ctx context.Context, d *database) {
 	var search routineSearch
 	changes := routineChanges{catalogs: g.cfg.Database.Catalogs.DueWithin(activity.ScanSkippedMax), writes: g.cfg.Database.GaugeOf(d.id).DueWithin(activity.RestMax)}
 	for period, awaited := routinesEvery, d.id != 0; ; awaited = false {
-		if !awaited && tick.Wait(ctx, period) == nil && search.found != nil && !changes.due() {
+		if !awaited && d.awaitTick(ctx, period) && search.found != nil && !changes.due() {
 			if d.id != 0 {
 				session.CloseIfUnused(pgsession.RestAfter)
 			}
@@ -63,12 +63,14 @@ func (g *Gateway) watchRoutines(ctx context.Context, d *database) {
 		}
 		period = routinesEvery
 		var err error
+		schema := g.schemaChanges()
 		if g.leaders.Joined() != nil && ctx.Err() == nil {
 			if err = g.surveyRoutines(ctx, d, &session, &search); err != nil {
 				session.Close()
 				search = routineSearch{}
 			}
 		}
+		d.schema.surveyed(schema)
 		if d.noteSurveyed(); ctx.Err() != nil {
 			return
 		}

@@ -1,5 +1,7 @@
 package state
 
+import "quorate/sidecar/gateway/standby"
+
 // These are the questions of a survey. Each row has a kind, the number and the name of a routine or a table if it is about
 // one, a text and a detail.
 
@@ -22,8 +24,8 @@ const writable = `oid >= 16384 AND relkind IN ('r', 'p', 'v', 'f')`
 const hasTriggers = `EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE NOT tgisinternal)`
 
 // RoutinesDigest changes with any of the application's routines and views, with any trigger that calls one and the name of its
-// table, and with hasRules. It finds the triggers through their routines, because pg_trigger has a row for every table.
-const RoutinesDigest = `SELECT pg_catalog.concat(pg_catalog.count(*), ' ', pg_catalog.sum(pg_catalog.hashtextextended(o, 0)), ` + hasRules + `, ` + viewsDigest + `)
+// table, with hasRules, and with standby.Digest. It finds the triggers through their routines, because pg_trigger has a row for every table.
+const RoutinesDigest = `SELECT pg_catalog.concat(pg_catalog.count(*), ' ', pg_catalog.sum(pg_catalog.hashtextextended(o, 0)), ` + hasRules + `, ` + viewsDigest + `, ' ', ` + standby.Digest + `)
 	FROM (SELECT pg_catalog.concat(p.oid, ' ', p.xmin, ' ', CASE WHEN p.prorettype = 'pg_catalog.trigger'::pg_catalog.regtype THEN (
 			SELECT pg_catalog.sum(pg_catalog.hashtextextended((SELECT pg_catalog.concat(t.oid, ' ', t.xmin, ' ', t.tgrelid::pg_catalog.regclass)
 				FROM pg_catalog.pg_trigger t WHERE t.oid = d.objid), 0))
@@ -108,7 +110,7 @@ const tableRows = `
 			UNION SELECT p.written, pg_catalog.concat('` + tablePrefix + `', p.reached) FROM fires f JOIN passes p ON p.reached = f.written)
 		TABLE fires) f JOIN pg_catalog.pg_class c ON c.oid = f.written`
 
-var askRoutines = `SELECT 'digest', '', '', '', ` + encoding + routineRows + tableRows + snapshotRows + `
+var askRoutines = `SELECT 'digest', '', '', '', ` + encoding + routineRows + tableRows + snapshotRows + standby.Rows + `
 	UNION ALL SELECT 'rules', '', '', '', '' WHERE ` + hasRules
 
 // askObjects adds the bodies of standard SQL, one object that uses each routine and is neither a routine nor a trigger,

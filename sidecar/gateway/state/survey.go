@@ -9,6 +9,7 @@ import (
 
 	"quorate/replication/sqltext"
 	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/gateway/standby"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/postgres/pgwire"
 )
@@ -32,6 +33,7 @@ type Survey struct {
 	seesProtocol bool     // see SeesProtocol
 
 	snapshotReaders tracker.SnapshotReaders
+	hazards         standby.Hazards
 }
 
 // objects are those that may do something.
@@ -58,7 +60,7 @@ func takeSurvey(ask Asker, statement string) (*Survey, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := findings{routines: newCallGraph()}
+	f, hazards := findings{routines: newCallGraph()}, standby.NewFindings()
 	for _, row := range rows {
 		if len(row) != 5 {
 			return nil, pgwire.ErrMalformed
@@ -69,12 +71,15 @@ func takeSurvey(ask Asker, statement string) (*Survey, error) {
 			return nil, err
 		}
 		f.take(row[0], row[1], string(name), string(text), row[4])
+		if statement == askRoutines {
+			hazards.Take(row[0], row[1], string(name), string(text), row[4])
+		}
 	}
 	s, g := &f.survey, f.routines
 	if s.names, err = asSpelled(ask, CustomNames(s.names)); err != nil {
 		return nil, err
 	}
-	s.snapshotReaders = f.snapshots.readers(g.names)
+	s.snapshotReaders, s.hazards = f.snapshots.readers(g.names), hazards.Hazards()
 	g.addCallers(&s.changers, f.changers, true)
 	s.written = slices.Clone(s.changers.routines)
 	// Most functions in C that other objects depend on belong to types and indexes, so only a name counts.
@@ -118,7 +123,7 @@ type findings struct {
 
 // take reads a row of askObjects.
 func (f *findings) take(kind, oid, name, text, detail string) {
-	if oid != "" {
+	if oid != "" && name != "" {
 		f.routines.names[oid] = name
 	}
 	switch kind {
@@ -239,6 +244,9 @@ func (s *Survey) ForeignWriter(calls *sqltext.Calls) string { return s.foreign.f
 
 // SetsLevel reports whether a routine may have changed the level of a session's reads.
 func (s *Survey) SetsLevel(calls *sqltext.Calls) bool { return s.levelSetters.firstUsed(calls) != "" }
+
+// Hazards returns what a follower would answer wrongly. Only SurveyRoutines looks for that.
+func (s *Survey) Hazards() standby.Hazards { return s.hazards }
 
 // SeesProtocol reports whether a routine could tell a simple query from the same statement in the extended protocol,
 // or a rule could add a SELECT to a write. PostgreSQL sends those rows only for a simple query. Only SurveyRoutines looks for rules.

@@ -34,7 +34,8 @@ type inbound struct {
 func (in *inbound) between() bool { return in.have == 0 }
 
 // Sent takes what the client sends, before the server gets it, and returns how much that was: all,
-// unless a request begins for which Stale, AwaitsTurn or UsesDeferred is true, or the session is Backlogged.
+// unless a request begins for which Stale, AwaitsTurn or UsesDeferred is true, or the session is Backlogged. It also stops
+// after a message that the Screen refuses, so the server must get what Refuse returns.
 func (t *Tracker) Sent(b []byte) (n int) {
 	in := &t.up
 	t.commits.sent(t.Quiet())
@@ -46,7 +47,7 @@ func (t *Tracker) Sent(b []byte) (n int) {
 		}
 	}
 	defer record()
-	for n < len(b) && !t.Stale(b[n:]) && !t.AwaitsTurn(b[n:]) && !t.UsesDeferred(b[n:]) && !t.Backlogged() {
+	for n < len(b) && !t.Stale(b[n:]) && !t.AwaitsTurn(b[n:]) && !t.UsesDeferred(b[n:]) && !t.Backlogged() && t.screening.refused == nil {
 		if in.have < headerBytes {
 			got := copy(in.header[in.have:], b[n:])
 			if in.have, n = in.have+got, n+got; in.have < headerBytes {
@@ -141,6 +142,9 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 	if statement := t.descriptions.about(kind, body); t.requests.sent != before {
 		r := t.requests.last()
 		r.statement, r.rollback, r.effects = statement, rollback, does
+		if t.snapshots.screen != nil {
+			t.screen(kind, body)
+		}
 	}
 	t.deferred.checked = false
 	if u := &t.unnamed; kind == parse && unnamed && !cut && t.requests.sent != before {

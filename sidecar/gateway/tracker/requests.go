@@ -13,9 +13,10 @@ type request struct {
 	own      bool // the gateway has sent it, and the client gets no answer but an error
 	rollback bool // see doomed
 
-	number    uint64 // counted from 1 in each session
-	end       uint64 // requests.bytes with it
-	statement uint64 // the digest of the named statement that it is about; 0: none
+	number    uint64  // counted from 1 in each session
+	end       uint64  // requests.bytes with it
+	statement uint64  // the digest of the named statement that it is about; 0: none
+	verdict   *[]byte // of the Screen; nil: it had none
 	effects
 }
 

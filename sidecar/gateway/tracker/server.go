@@ -97,6 +97,9 @@ func (t *Tracker) Received(b []byte) (pass, rest []byte, e Event) {
 		if t.doom.active && !drop && whole {
 			instead = t.doom.reword(t.requests.head(), message[:size])
 		}
+		if t.snapshots.screen != nil && !drop && whole {
+			instead = t.screened(message[:size])
+		}
 		if !drop {
 			hidden := t.catchesUp(kind, body)
 			t.answer(kind, body, whole)

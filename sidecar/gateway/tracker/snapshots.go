@@ -44,6 +44,7 @@ type snapshots struct {
 	names    int  // in all of prepared
 	overflow bool // a statement that reads the snapshot had no room there
 	choice   levelChoice
+	screen   Screen     // nil: no statement is refused
 	words    watchWords // of the last statement; they spare most statements a second reading
 }
 
@@ -52,6 +53,9 @@ type preparedUse struct {
 	reads  bool           // as the database was when it was prepared
 	names  []sqltext.Name // that it uses, because a routine or a view may be replaced later
 	choice choiceStep
+
+	references []sqltext.Reference // for the Screen,
+	refused    bool                // and whether that had an objection when it was prepared
 }
 
 // WatchSnapshots makes ReadsSnapshot and ChoseLevel work.
@@ -143,6 +147,8 @@ func (s *snapshots) prepareBySQL(text []byte) {
 
 // prepare takes a statement. lasts says that it may be kept for long.
 func (s *snapshots) prepare(name sqltext.Name, text []byte, p preparedUse, lasts bool) {
+	p.references = s.referencesIn(text, lasts)
+	p.refused = lasts && len(p.references) > 0 && s.screen.Judge(p.references) != nil
 	s.forget(name)
 	p.reads = p.reads || s.textReads(text, s.readers())
 	if lasts && !p.reads {
@@ -159,10 +165,10 @@ func (s *snapshots) prepare(name sqltext.Name, text []byte, p preparedUse, lasts
 	s.prepared[name], s.names = p, s.names+len(p.names)
 }
 
-// makeRoom forgets a statement that does not read the snapshot, and reports whether there was one.
+// makeRoom forgets a statement that neither reads the snapshot nor is refused, and reports whether there was one.
 func (s *snapshots) makeRoom() bool {
 	for name, p := range s.prepared {
-		if !p.reads {
+		if !p.reads && !p.refused {
 			s.forget(name)
 			return true
 		}

@@ -111,6 +111,7 @@ type Tracker struct {
 	turn         turn
 	watch        watch
 	snapshots    snapshots
+	screening    screening
 
 	withdrawn withdrawn
 

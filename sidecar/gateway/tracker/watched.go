@@ -26,6 +26,7 @@ type watchWords struct {
 	parts            [2]string
 	has              [2]bool
 	resets, prepares bool
+	screened         bool // see Screen
 }
 
 // see takes a word in lower case.
@@ -39,6 +40,8 @@ func (w *watchWords) see(word []byte) {
 		w.resets = true
 	case "prepare":
 		w.prepares = true
+	case "notify", "pg_notify", "xmin", "execute":
+		w.screened = true
 	}
 }
 

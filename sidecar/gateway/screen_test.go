@@ -1,0 +1,199 @@
+package gateway
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"quorate/sidecar/gateway/refusal"
+	"quorate/test/eventually"
+	"quorate/test/skip"
+)
+
+// screenScene has r1 as the leader, and r2 as its follower.
+type screenScene struct {
+	*regions
+	t       *testing.T
+	changes atomic.Uint64
+}
+
+func TestFollowerRefusesWhatItLacks(t *testing.T) {
+	skip.Unless(t, skip.Long)
+	t.Parallel()
+	s := &screenScene{regions: start(t), t: t}
+	s.elect("r1")
+	s.gateways["r2"].FollowSchema(s.changes.Load)
+	s.define("ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO client", "CREATE SCHEMA eu", "GRANT USAGE ON SCHEMA eu TO client",
+		"CREATE UNLOGGED TABLE tokens (v text)", "CREATE TABLE orders (v text, tokens text)", "CREATE UNLOGGED TABLE eu.orders (v text)",
+		"INSERT INTO tokens VALUES ('unlogged')", "INSERT INTO eu.orders VALUES ('unlogged')", "INSERT INTO orders VALUES ('plain')")
+	for _, part := range []struct {
+		name string
+		run  func()
+	}{{"generated", s.generated}, {"statements", s.statements}, {"protocol", s.protocol}, {"shards", s.shards}} {
+		t.Run(part.name, func(t *testing.T) { s.t = t; part.run() })
+	}
+}
+
+// define changes the schema, and returns when the follower has surveyed it.
+func (s *screenScene) define(statements ...string) {
+	s.exec(s.t, statements...)
+	changes, g := s.changes.Add(1), s.gateways["r2"]
+	eventually.True(s.t, time.Minute, "the schema is surveyed", func() bool {
+		g.awaitSurvey(s.t.Context(), g.first)
+		return g.first.schema.behind(changes) == nil
+	})
+}
+
+func (s *screenScene) reader(region, options string) *rawClient {
+	client := newRawClient(s.t, strings.Replace(s.readDSN(region, "client:secret"), "verify-full", "disable", 1)+options)
+	s.t.Cleanup(func() { client.conn.Close() })
+	return client
+}
+
+// codeIn returns that of the error in an answer; empty: it has none.
+func codeIn(answer []string) string {
+	for _, message := range answer {
+		if code, failed := strings.CutPrefix(message, "E "); failed {
+			return code[:5]
+		}
+	}
+	return ""
+}
+
+func (s *screenScene) expect(client *rawClient, want string, statements ...string) {
+	s.t.Helper()
+	for _, sql := range statements {
+		if got, _ := client.ask(sql); codeIn(got) != want {
+			s.t.Errorf("%s gets %q, want the code %q", sql, got, want)
+		}
+	}
+}
+
+// generated builds chains of views and routines. The leader's answer tells what each ends in. The follower must refuse exactly
+// those that end in a hazard, in whichever way they are sent.
+func (s *screenScene) generated() {
+	random := rand.New(rand.NewPCG(*firstSeed, 3))
+	expressions := []string{"(SELECT v FROM tokens)", "(SELECT o.v FROM (SELECT) s RIGHT JOIN eu.orders o ON true)", "concat(pg_notify(user, user), length(user))",
+		"(SELECT concat(xmin, chr(120)) FROM public.orders)", "(SELECT v FROM orders)", "(SELECT concat(tokens.v, tokens) FROM public.orders tokens)", "version()",
+		"(WITH tokens AS (SELECT version()) TABLE tokens)"}
+	var definitions []string
+	for n := range *seeds {
+		w, name, inner := choose(random, snapshotWrappers...), fmt.Sprintf(choose(random, "link%d", "Link%d", `"Link %d"`), n), choose(random, expressions...)
+		if !strings.Contains(w.define, "DEFAULT") || !strings.HasPrefix(inner, "(") { // a default cannot have a subquery
+			definitions, expressions = append(definitions, fmt.Sprintf(w.define, name, inner)), append(expressions, fmt.Sprintf(w.use, name))
+		}
+	}
+	s.define(definitions...)
+	leader, follower := s.reader("r1", ""), s.reader("r2", "")
+	run := func(name string) []pgproto3.FrontendMessage {
+		return []pgproto3.FrontendMessage{&pgproto3.Bind{PreparedStatement: name}, &pgproto3.Describe{ObjectType: 'P'}, &pgproto3.Execute{}, &pgproto3.Sync{}}
+	}
+	for n, expression := range expressions {
+		sql, name, want := "SELECT "+expression, fmt.Sprint("s", n), ""
+		switch got, _ := leader.ask(sql); {
+		case len(got) != 4:
+			s.t.Fatalf("on the leader %s gets %q", sql, got)
+		case got[1] == "D [unlogged]", strings.HasSuffix(got[1], "x]"):
+			want = refusal.CodeNotSupported
+		case got[1] == "D [6]":
+			want = refusal.CodeReadOnly
+		}
+		for _, request := range [][]pgproto3.FrontendMessage{
+			{&pgproto3.Query{String: sql}}, append([]pgproto3.FrontendMessage{&pgproto3.Parse{Query: sql}}, run("")...), run(""),
+			append([]pgproto3.FrontendMessage{&pgproto3.Parse{Name: name, Query: sql}}, run(name)...), run(name), {&pgproto3.Query{String: "execute " + name}},
+			{&pgproto3.Query{String: "DO $d$BEGIN PERFORM " + expression + "; END$d$"}},
+		} {
+			follower.send(request...)
+			if got, _ := follower.answer(); codeIn(got) != want {
+				s.t.Errorf("%s, sent as %+v, gets %q, want the code %q", sql, request[0], got, want)
+			}
+		}
+	}
+	if s.t.Failed() {
+		s.t.Logf("with -gateway.seed=%d:\n%s", *firstSeed, strings.Join(definitions, "\n"))
+	}
+}
+
+func (s *screenScene) statements() {
+	client := s.reader("r2", "")
+	s.define("CREATE TABLE turned (v text)")
+	client.send(&pgproto3.Parse{Name: "early", Query: "TABLE turned"}, &pgproto3.Sync{})
+	client.answer()
+	s.define("ALTER TABLE turned SET UNLOGGED", "CREATE TABLE parted (n int) PARTITION BY LIST (n)", "CREATE UNLOGGED TABLE hot PARTITION OF parted FOR VALUES IN (1)",
+		"CREATE TABLE cold PARTITION OF parted DEFAULT", "CREATE MATERIALIZED VIEW kept AS TABLE tokens", "CREATE VIEW boxes AS SELECT 1 AS xmin",
+		"CREATE TABLE guarded (v text)", "ALTER TABLE guarded ENABLE ROW LEVEL SECURITY", "CREATE POLICY p ON guarded USING (v NOT IN (TABLE tokens))",
+		"CREATE PROCEDURE tell() LANGUAGE plpgsql AS 'BEGIN NOTIFY news; END'")
+	s.expect(client, refusal.CodeNotSupported, "EXECUTE early", "TABLE parted", "TABLE guarded", "COPY (TABLE tokens) TO STDOUT", "SELECT o.xmin FROM orders AS o")
+	s.expect(client, refusal.CodeReadOnly, "NOTIFY news", "CALL tell()")
+	s.expect(client, "", "TABLE cold", "TABLE kept", "SELECT xmin FROM boxes", "SELECT xmin FROM pg_class LIMIT 1", "SELECT age(xmin) FROM orders", "LISTEN news",
+		"BEGIN; LOCK TABLE public.tokens IN ACCESS SHARE MODE; COMMIT", "SET quorate.read = local", "SELECT xmin FROM orders", "RESET ALL")
+	s.expect(client, refusal.CodeNotSupported, "SELECT xmin FROM orders")
+	chosen := s.reader("r2", "quorate.read=local")
+	s.expect(chosen, "", "SELECT xmin FROM orders")
+	s.expect(chosen, refusal.CodeNotSupported, "TABLE tokens")
+
+	for _, sql := range []string{"COPY public.tokens (v) TO stdout;", "BEGIN; DECLARE _pg_dump_cursor CURSOR FOR SELECT v FROM ONLY public.tokens; COMMIT"} {
+		client.send(&pgproto3.Query{String: sql})
+		var codes []string
+		for ready := false; !ready; {
+			m, err := client.Receive()
+			switch m := m.(type) {
+			case nil:
+				s.t.Fatal(err)
+			case *pgproto3.NoticeResponse:
+				codes = append(codes, m.Code)
+			case *pgproto3.ErrorResponse:
+				codes = append(codes, m.Code)
+			case *pgproto3.ReadyForQuery:
+				ready = true
+			}
+		}
+		if !slices.Equal(codes, []string{refusal.CodeWarning}) {
+			s.t.Errorf("%s gets %q, want one warning", sql, codes)
+		}
+	}
+	s.define("ALTER TABLE turned SET LOGGED", "CREATE TABLE eu.hot ()")
+	s.expect(client, "", "EXECUTE early", "SET search_path = eu", "TABLE hot")
+}
+
+// protocol checks that a refusal is an error like the server's own.
+func (s *screenScene) protocol() {
+	client := s.reader("r2", "")
+	s.expect(client, "", "BEGIN")
+	s.expect(client, refusal.CodeNotSupported, "TABLE tokens")
+	s.expect(client, "25P02", "SELECT 1", "TABLE tokens")
+	s.expect(client, "", "ROLLBACK")
+
+	var pipeline []pgproto3.FrontendMessage
+	for _, sql := range []string{"SELECT 'before'", "TABLE tokens", "SELECT 'skipped'", "NOTIFY news"} {
+		pipeline = append(pipeline, &pgproto3.Parse{Query: sql}, &pgproto3.Bind{}, &pgproto3.Execute{})
+	}
+	client.send(append(pipeline, &pgproto3.Sync{}, &pgproto3.Query{String: "SELECT 'after'"})...)
+	first, _ := client.answer()
+	second, _ := client.answer()
+	if !slices.Contains(first, "D [before]") || slices.Contains(first, "D [skipped]") || codeIn(first) != refusal.CodeNotSupported || !slices.Contains(second, "D [after]") {
+		s.t.Errorf("a pipeline gets %q and %q", first, second)
+	}
+
+	// The server has most of a long text before the gateway knows its end.
+	s.expect(client, refusal.CodeNotSupported, strings.Repeat(" ", 1<<20)+"TABLE tokens")
+	s.expect(client, "", "SELECT 1")
+}
+
+func (s *screenScene) shards() {
+	s.place("eu", "eu", "r2")
+	for _, g := range s.gateways {
+		eventually.True(s.t, time.Minute, "the shard is known", func() bool { leader, _, _ := g.leaders.Get("eu"); return leader.Region == "r2" })
+	}
+	for region, tables := range map[string][2]string{"r1": {"tokens", "eu.orders"}, "r2": {"eu.orders", "tokens"}} {
+		client := s.reader(region, "")
+		s.expect(client, "", "TABLE "+tables[0], "NOTIFY news")
+		s.expect(client, refusal.CodeNotSupported, "TABLE "+tables[1])
+	}
+}
