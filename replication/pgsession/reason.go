@@ -36,6 +36,7 @@ const (
 	ForReplacement
 	ForSidecar
 	ForGateway
+	ForDemotion
 	reasonCount
 )
 
@@ -60,6 +61,7 @@ var reasons = [reasonCount]struct{ label, text string }{
 	ForReplacement:     {"database_replaced", "its database was being replaced, renamed or dropped by Quorate"},
 	ForSidecar:         {"sidecar", "it held a replication slot, an origin or a name that belongs to the sidecar"},
 	ForGateway:         {"gateway", "its gateway could not let it go on"},
+	ForDemotion:        {"demotion", "it was connected directly to a server whose region has ceased to lead"},
 }
 
 // Reasons returns all reasons.

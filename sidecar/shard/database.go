@@ -79,6 +79,8 @@ type Clients interface {
 	Overdue(shard string) []uint32
 	// DrainEarlyCommits returns when no transaction can read an early commit here that may still be lost.
 	DrainEarlyCommits(context.Context) error
+	// Serves reports whether a process of this region's server belongs to a client of a gateway.
+	Serves(process uint32) bool
 	// NoteRunning notes what the server runs for clients when the sidecar starts.
 	NoteRunning(context.Context, *pgx.Conn) error
 }

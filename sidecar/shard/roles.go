@@ -231,6 +231,9 @@ func (se *Session) settle(ctx context.Context) error {
 	if err := se.conn.SetReadOnlyDefault(ctx, se, true); err != nil {
 		return err
 	}
+	if err := se.endDirectClients(ctx); err != nil {
+		return fmt.Errorf("settle: %w", err)
+	}
 	health.WaitFor(ctx, "the locks on its unlogged tables and sequences", backlogWithin)
 	shut, err := se.EmptyUnlogged(ctx)
 	if err != nil {

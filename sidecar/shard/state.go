@@ -50,6 +50,7 @@ type roleState struct {
 	progress    uint64            // replay's progress when the last session ended; applied is valid for that
 	open        bool              // the fence is open
 	openSince   time.Time         // when this process opened the fence
+	hasLed      bool              // the fence has been open since the region last began to follow
 	opened      opening           // when the fence was last opened after another region's term
 	proposing   paxosgroup.Ballot // term in which captured commits are proposed; zero: none
 	restart     paxosgroup.Ballot // the stream must start over, and propose in this term
@@ -226,14 +227,14 @@ func (s *Shard) FenceClosed() { s.role.open = false }
 
 // fenceYielded is FenceClosed in a planned transfer, with commits still in flight.
 func (s *Shard) fenceYielded() {
-	s.role.open = false
+	s.role.open, s.role.hasLed = false, true
 	s.setSettled(false)
 	s.set.transactionIDs().Look() // the successor asks for the counter only if the last report is recent
 }
 
 // fenceOpened records that the fence is open.
 func (s *Shard) fenceOpened(now time.Time) {
-	s.role.open, s.role.openSince = true, now
+	s.role.open, s.role.openSince, s.role.hasLed = true, now, true
 	s.set.transactionIDs().Look()
 }
 
@@ -241,6 +242,7 @@ func (s *Shard) fenceOpened(now time.Time) {
 func (s *Shard) follow() {
 	if s.enter(admin.StateFollowing, admin.StateDemoting) {
 		s.setSettled(true)
+		s.role.hasLed = false
 	}
 }
 

@@ -11,6 +11,9 @@ import (
 // Clients returns who has the sessions that were opened here.
 func (h *Server) Clients() *clients.Registry { return &h.who }
 
+// Serves reports whether a process of the server belongs to a session that was opened here.
+func (h *Server) Serves(process uint32) bool { return h.who.Has(process) }
+
 // addressSetting returns the start-up parameter for quorate.client_addr(). The name is empty if the session gets none.
 func (a *localAttempt) addressSetting() (name, value string) {
 	address := a.request.Client.Address.Addr()

@@ -66,6 +66,14 @@ func (r *Registry) Opened(database entry.Database, c catalog.Client) {
 	r.records[c.Process] = record{c, database, r.version}
 }
 
+// Has reports whether a client has got a backend.
+func (r *Registry) Has(process uint32) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_, has := r.records[process]
+	return has
+}
+
 // Since returns the clients that have come after a version, and the present version. The first database
 // gets all of them, and a further one its own.
 func (r *Registry) Since(seen Version, database entry.Database) (newer []catalog.Client, now Version) {
