@@ -116,10 +116,13 @@ func TestListen(t *testing.T) {
 
 	t.Run("however it is run", func(t *testing.T) {
 		all.exec(t, `CREATE FUNCTION subscribe(c text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE format('LISTEN %I', c); END $$`,
-			`CREATE PROCEDURE wrapper(c text) LANGUAGE sql AS $$ SELECT subscribe(c) $$`)
+			`CREATE PROCEDURE wrapper(c text) LANGUAGE sql AS $$ SELECT subscribe(c) $$`,
+			`CREATE FUNCTION joins() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM subscribe('a "B'); RETURN NULL; END $$;
+			CREATE TABLE members (n int); CREATE TRIGGER joins AFTER INSERT ON members EXECUTE FUNCTION joins();
+			CREATE PROCEDURE enrol() LANGUAGE sql AS 'INSERT INTO members VALUES (1)'`)
 		eventually.True(t, time.Minute, "the gateway knows that the routine listens", func() bool {
 			words := &all.gateways["r2"].first.listenRoutines.words
-			return words.Load() != nil && words.Load().Has("wrapper")
+			return words.Load() != nil && words.Load().Has("wrapper") && words.Load().Has("enrol")
 		})
 		for _, statements := range [][]string{
 			{`LISTEN "a ""B"`},
@@ -129,6 +132,8 @@ func TestListen(t *testing.T) {
 			{`CALL wrapper('a "B')`},
 			{`PREPARE p AS SELECT subscribe('a "B')`, "EXECUTE p"},
 			{"SET default_transaction_read_only = off", `CREATE FUNCTION just_made() RETURNS void LANGUAGE sql AS $$ SELECT subscribe('a "B') $$`, "SELECT just_made()"},
+			{"SET default_transaction_read_only = off", "INSERT INTO public.members VALUES (1)"},
+			{"SET default_transaction_read_only = off", "CALL enrol()"},
 			{"LISTEN other", "DISCARD ALL", `LISTEN "a ""B"`},
 			{`LISTEN other; LISTEN "a ""B"`, "UNLISTEN other"},
 		} {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/sqltext"
 	"quorate/sidecar/gateway/notify"
+	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/postgres/pgserver/purpose"
 )
@@ -34,22 +34,22 @@ func (g *Gateway) notifyingLeaders() notify.Leaders {
 	return notify.Leaders{Regions: regions, Sharded: shards > 1, Terms: g.leaders.Terms(), Changed: changed}
 }
 
-// listenRoutines are the routines whose call may change a session's channels. The server does not
-// report such a change.
+// listenRoutines are the routines whose call may change a session's channels, and the tables whose triggers may. The server
+// does not report such a change.
 type listenRoutines struct {
 	words atomic.Pointer[sqltext.Calls] // in their names, in lower case; nil: there are none
 
 	mu    sync.Mutex
-	names []string
+	names []state.Listener
 	added time.Time // when a session last told of one, which this region may not show yet
 }
 
 // update takes the names that a search has found, and returns the new ones. Only a search in this
 // region's database, which is complete, removes any.
-func (r *listenRoutines) update(names []string, complete bool) (fresh []string) {
+func (r *listenRoutines) update(names []state.Listener, complete bool) (fresh []state.Listener) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	fresh = slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(r.names, name) })
+	fresh = slices.DeleteFunc(slices.Clone(names), func(name state.Listener) bool { return slices.Contains(r.names, name) })
 	if !complete {
 		r.added = time.Now()
 	}
@@ -59,7 +59,15 @@ func (r *listenRoutines) update(names []string, complete bool) (fresh []string) 
 	var words *sqltext.Calls
 	if r.names = names; len(names) > 0 {
 		words = &sqltext.Calls{}
-		sqltext.EachWord([]byte(sqltext.Lower(strings.Join(names, " "))), func(word []byte, _ int) { words.Add(sqltext.NameOf(string(word))) })
+	}
+	for _, one := range names {
+		sqltext.EachWord([]byte(sqltext.Lower(one.Name)), func(word []byte, _ int) {
+			if one.Table {
+				words.Add(sqltext.TargetOf(string(word), true))
+			} else {
+				words.Add(sqltext.NameOf(string(word)))
+			}
+		})
 	}
 	r.words.Store(words)
 	return fresh
@@ -67,14 +75,15 @@ func (r *listenRoutines) update(names []string, complete bool) (fresh []string) 
 
 // learnListeners takes the result of a search. Sessions that may have called a new routine already are asked
 // for their channels.
-func (g *Gateway) learnListeners(d *database, names []string, complete bool) {
+func (g *Gateway) learnListeners(d *database, names []state.Listener, complete bool) {
 	fresh := d.listenRoutines.update(names, complete)
 	if len(fresh) == 0 {
 		return
 	}
 	for _, s := range g.sessions.with(d) {
 		s.mu.Lock()
-		if l := s.listening; l != nil && slices.ContainsFunc(fresh, s.track.Usage().Calls.Has) {
+		used := func(one state.Listener) bool { return one.UsedBy(&s.track.Usage().Calls) }
+		if l := s.listening; l != nil && slices.ContainsFunc(fresh, used) {
 			l.recheck = true
 			s.track.DoubtPrepared()
 			l.start()

@@ -20,14 +20,15 @@ type Survey struct {
 	digest string   // of the catalogs that were read
 	names  []string // of the custom settings that routines, policies, views and defaults set or read
 
-	changers     objects // may leave anything in a session
-	weakeners    objects // those of them that name one of tracker.Weakening
-	setters      objects // may make a lasting setting whose name is computed
-	localSetters objects // may make one that ends with the transaction
-	listeners    objects // may run LISTEN or UNLISTEN
-	lockers      objects // may take an advisory lock for the transaction
-	levelSetters objects // may change routing.ReadSetting
-	foreign      objects // may write to a foreign table, or use dblink
+	changers       objects // may leave anything in a session
+	weakeners      objects // those of them that name one of tracker.Weakening
+	setters        objects // may make a lasting setting whose name is computed
+	localSetters   objects // may make one that ends with the transaction
+	listeners      objects // may run LISTEN or UNLISTEN
+	firedListeners objects // those that have such a command, with the tables whose triggers run them
+	lockers        objects // may take an advisory lock for the transaction
+	levelSetters   objects // may change routing.ReadSetting
+	foreign        objects // may write to a foreign table, or use dblink
 
 	written      []string // see WrittenChangers
 	seesProtocol bool     // see SeesProtocol
@@ -88,6 +89,7 @@ func takeSurvey(ask Asker, statement string) (*Survey, error) {
 	g.addCallers(&s.setters, f.setters, true)
 	g.addCallers(&s.localSetters, f.localSetters, false)
 	g.addCallers(&s.listeners, f.listeners, false)
+	g.addCallers(&s.firedListeners, f.firedListeners, true)
 	g.addCallers(&s.levelSetters, f.levelSetters, false)
 	g.addCallers(&s.foreign, append(f.linkers, g.dependents[foreignServer]...), true)
 	g.addCallers(&s.lockers, f.lockers, false) // a client relies on no lock that it has not asked for
@@ -118,7 +120,7 @@ type findings struct {
 	routines  *callGraph
 	snapshots snapshotUses
 
-	changers, compiled, weakeners, setters, localSetters, listeners, levelSetters, lockers, linkers []string
+	changers, compiled, weakeners, setters, localSetters, listeners, firedListeners, levelSetters, lockers, linkers []string
 }
 
 // take reads a row of askObjects.
@@ -168,7 +170,10 @@ func (f *findings) takeRoutine(oid, language, body string) {
 	note(&f.setters, e.Lasting)
 	note(&f.localSetters, e.Computed && !e.Lasting)
 	note(&f.levelSetters, slices.Contains(e.Names, routing.ReadSetting) || strings.Contains(sqltext.Lower(body), routing.ReadSetting))
-	note(&f.listeners, namesListen(body))
+	listens := namesListen(body)
+	note(&f.listeners, listens)
+	// Triggers that notify often have the word in a comment, and each write to their tables would cost a question.
+	note(&f.firedListeners, listens && slices.Contains(sqltext.RoutineReferences(language, body), sqltext.Reference{Kind: sqltext.Listens}))
 	text := []byte(body)
 	note(&f.lockers, sqltext.Mentions(text, "_advisory_xact_"))
 	f.survey.seesProtocol = f.survey.seesProtocol || sqltext.Mentions(text, "statement_timestamp") || sqltext.Mentions(text, "current_query")
@@ -259,8 +264,30 @@ func (s *Survey) Weakens(calls *sqltext.Calls) bool { return s.weakeners.firstUs
 // ChangersOfAll describes the objects for which Changer names something whatever a session has called.
 func (s *Survey) ChangersOfAll() []string { return s.changers.unasked }
 
-// Listeners returns the names of the routines whose call may change a session's channels.
-func (s *Survey) Listeners() []string { return slices.Clone(s.listeners.routines) }
+// Listener is a routine whose call may change a session's channels, or a table where a write may.
+type Listener struct {
+	Name  string
+	Table bool
+}
+
+// UsedBy reports whether a session with these calls may have run it.
+func (l Listener) UsedBy(calls *sqltext.Calls) bool {
+	if l.Table {
+		return calls.Writes(l.Name)
+	}
+	return calls.Has(l.Name)
+}
+
+// Listeners returns all of them. Some may occur twice.
+func (s *Survey) Listeners() (all []Listener) {
+	for _, name := range slices.Concat(s.listeners.routines, s.firedListeners.routines) {
+		all = append(all, Listener{Name: name})
+	}
+	for _, t := range s.firedListeners.tables {
+		all = append(all, Listener{Name: t.name, Table: true})
+	}
+	return all
+}
 
 // WrittenChangers returns the sorted names of the routines that may change a session, except for those that can do so only
 // by a function in C.

@@ -40,11 +40,12 @@ type Doubts struct {
 
 // listenWords is what the words of one statement say about channels.
 type listenWords struct {
-	routines *sqltext.Calls // the words in the names of those that may run LISTEN or UNLISTEN; nil: there are none
+	routines *sqltext.Calls // the words in the names of those that may run LISTEN or UNLISTEN, and of their triggers' tables; nil: there are none
 
 	listen, unlisten mention
 	routine          bool // it may call one of routines
 	do, create       bool
+	writes           bool // so a further word may be a table with a trigger
 	prepare          bool
 }
 
@@ -65,7 +66,11 @@ func (w *listenWords) see(folded, word, before []byte, call bool) {
 	case "prepare":
 		w.prepare = true
 	}
-	w.routine = w.routine || call && w.routines != nil && w.routines.Has(sqltext.Lower(string(word)))
+	if w.routines == nil || w.routine {
+		return
+	}
+	w.routine = call && w.routines.Has(sqltext.Lower(string(word))) || w.writes && w.routines.Writes(sqltext.Lower(string(word)))
+	w.writes = w.writes || sqltext.BeginsWrite(string(folded))
 }
 
 // at takes the text before the word. A command follows a semicolon or a comment, which may end with its line.
