@@ -158,7 +158,7 @@ if [ "${1:-}" = logins ]; then
 fi
 
 if [ "${1:-}" = pgbackrest ] && ! command -v pgbackrest >/dev/null; then
-	command -v apt-get >/dev/null || complain "the benchmark of backups needs pgbackrest on the PATH"
+	command -v apt-get >/dev/null || complain "a test and the benchmark of backups need pgbackrest on the PATH"
 	become_root pgbackrest pgbackrest
 	echo "setup: installing pgbackrest"
 	"${as_root[@]}" apt-get update -q

@@ -100,6 +100,7 @@ long-programs: postgis
 	@deploy/setup.sh plpgsql_check
 	@deploy/setup.sh iproute2
 	@deploy/setup.sh logins
+	@deploy/setup.sh pgbackrest
 
 test-long: versions build long-programs ## the other tests that need no foreign program, and upgrades from the oldest and the newest release
 	+@$(call steps,step-long)

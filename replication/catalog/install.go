@@ -90,6 +90,7 @@ var objectFiles = []string{
 	"slots",
 	"outcome",
 	"status",
+	"standby",
 	"draws",
 	"marks",
 	"unlogged",
@@ -346,7 +347,7 @@ func dropEventTriggers(ctx context.Context, tx pgx.Tx) error {
 }
 
 // ownNames fills patterns of package ownname into SQL.
-var ownNames = strings.NewReplacer("/* ownname.Origin */", ownname.Origin, "/* ownname.LastingSlot */", ownname.LastingSlot)
+var ownNames = strings.NewReplacer("/* ownname.Origin */", ownname.Origin, "/* ownname.LastingSlot */", ownname.LastingSlot, "/* ownname.Slot */", ownname.Slot)
 
 // globalsQueries fills queries of package globals into SQL.
 var globalsQueries = strings.NewReplacer("/* globals.Query */", globals.Query, "/* globals.FurtherOIDs */", globals.FurtherOIDs)

@@ -1,5 +1,5 @@
 -- Neither triggers nor event triggers see the built-in functions that write large objects, logical messages and replication
--- origins, nor setval. And inet_client_addr describes the sidecar's connection, and pg_xact_status another transaction.
+-- origins, nor setval. And inet_client_addr describes the sidecar's connection, pg_xact_status another transaction, and pg_is_in_recovery a primary.
 -- PostgreSQL finds a built-in function by its oid, whatever the
 -- catalog says of it, while clients look it up by name. So each gives its name to a wrapper, which runs as the caller and calls
 -- it as quorate_NAME. A dump contains neither.
@@ -60,6 +60,21 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $list$
         (29, 'pg_xact_commit_timestamp', 'xid', 'quorate.whole_id($1)', 'RETURN ORIGINAL;'),
         (30, 'pg_xact_commit_timestamp_origin', 'xid', 'quorate.whole_id($1)', 'SELECT * INTO "timestamp", roident FROM ORIGINAL;')
       ) s (number, name, arguments, id, answer) WHERE quorate.at_newest_level()
+    UNION ALL
+    SELECT (16350 + r.number)::oid, r.name, '', format('IF current_setting(''quorate.unmutes'', true) IS NOT NULL THEN '
+               'IF quorate.followed_shard() IS NOT NULL THEN %s END IF; END IF; RETURN ORIGINAL;', replace(r.answer, 'REFUSE', format('PERFORM quorate.refuse_position(%L)', r.name)))
+      FROM (VALUES
+        (-1, 'pg_is_in_recovery', 'RETURN true;'),
+        (-2, 'pg_current_wal_lsn', 'REFUSE;'),
+        (-3, 'pg_current_wal_insert_lsn', 'REFUSE;'),
+        (-4, 'pg_current_wal_flush_lsn', 'REFUSE;'),
+        (-5, 'pg_last_wal_receive_lsn', 'RETURN NULL;'),
+        -- A monitor then judges the lag by the next function. Other programs may take null for the position 0.
+        (-6, 'pg_last_wal_replay_lsn', 'IF pg_has_role(''pg_monitor'', ''USAGE'') THEN RETURN NULL; END IF; REFUSE;'),
+        (-7, 'pg_last_xact_replay_timestamp', 'RETURN quorate.replayed_until(quorate.followed_shard());'),
+        (-8, 'pg_is_wal_replay_paused', 'RETURN false;'),
+        (-9, 'pg_get_wal_replay_pause_state', 'RETURN ''not paused'';')
+      ) r (number, name, answer) WHERE quorate.at_newest_level()
     UNION ALL
     SELECT (16350 + o.number)::oid, o.name, o.arguments, format('IF quorate.is_sidecar() THEN %1$s ORIGINAL; ELSE %1$s %2$s; END IF;', o.verb, o.call)
       FROM (VALUES
@@ -212,7 +227,7 @@ BEGIN
     FOR f IN SELECT p.oid, due.body FROM pg_proc p, regexp_match(p.prosrc, '^SELECT pg_catalog[.](?:quorate_)?([a-z_]+)(.*)') called,
                     concat('SELECT pg_catalog.', coalesce((SELECT o.proname FROM pg_proc o WHERE o.proname = ('quorate_' || called[1])::name AND o.oid < 16320 LIMIT 1), called[1]),
                            called[2]) due (body)
-              WHERE p.proname IN ('set_progress', 'own_progress', 'setval', 'xact_status') AND p.pronamespace = 'quorate'::regnamespace AND p.prosrc <> due.body LOOP
+              WHERE p.proname IN ('set_progress', 'own_progress', 'setval', 'xact_status', 'wal_insert_lsn') AND p.pronamespace = 'quorate'::regnamespace AND p.prosrc <> due.body LOOP
         UPDATE pg_proc SET prosrc = f.body WHERE oid = f.oid;
     END LOOP;
 END $$;

@@ -152,7 +152,7 @@ BEGIN
     IF quorate.is_replay() THEN
         RETURN;
     END IF;
-    IF current_setting('quorate.quiet', true) IS DISTINCT FROM pg_current_wal_insert_lsn()::text THEN
+    IF current_setting('quorate.quiet', true) IS DISTINCT FROM quorate.wal_insert_lsn()::text THEN
         opened := quorate.is_open();
         IF opened THEN
             SELECT s.beside, NOT s.beside AND (SELECT l.changed FROM quorate.globals_look l) INTO beside, changed

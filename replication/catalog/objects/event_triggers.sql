@@ -251,7 +251,7 @@ BEGIN
     END IF;
     -- The script of an extension may have created roles since the check.
     IF current_setting('quorate.checked', true) = pg_current_snapshot()::text AND TG_TAG NOT IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN
-        PERFORM set_config('quorate.quiet', pg_current_wal_insert_lsn()::text, true); -- see quorate.ddl_start
+        PERFORM set_config('quorate.quiet', quorate.wal_insert_lsn()::text, true); -- see quorate.ddl_start
     END IF;
     IF TG_EVENT = 'sql_drop' THEN
         PERFORM set_config('quorate.captured', 'on', true);

@@ -18,6 +18,7 @@ CREATE OR REPLACE FUNCTION quorate.public_functions() RETURNS name[] LANGUAGE sq
     large_object_page, large_object_truncated, large_object_unlinked, large_object_written, refuse_overlap, send_sequence,
     answer, has_consumers, slot_answer,
     backends, client_addr, gateway_client_addr, readable_among, require_own_id, whole_id, xact_status,
+    followed_shard, refuse_position, replayed_until, wal_insert_lsn,
     can_renumber, columns, command_types, definition, detached, emptied_first, extensions, family, first_word,
     foreign_options, index_starts, is_replaced, named_in, new_columns, next_in_batch, next_in_execute, only_statement, options,
     outer_context, own_log, path_within, reached, refuse_copies, refuse_ddl, refuse_early, refuse_half_detached, refuse_on_temporary, refuse_ours,

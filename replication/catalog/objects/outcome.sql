@@ -193,7 +193,7 @@ BEGIN
     END IF;
     -- Nor does the sidecar confirm anything there. What it has confirmed is effective, or changed
     -- nothing replicated. A stream without a replication slot only lets sessions end.
-    written := pg_current_wal_insert_lsn();
+    written := quorate.wal_insert_lsn();
     FOR attempt IN 1..50 LOOP
         IF (SELECT bool_or(r.flush_lsn >= written) FROM pg_stat_replication r WHERE r.sync_state = 'sync'
               AND r.pid IN (SELECT s.active_pid FROM pg_get_replication_slots() s WHERE s.slot_name ~ '/* ownname.LastingSlot */')) THEN
