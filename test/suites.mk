@@ -124,7 +124,7 @@ step-short-tools:
 	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 5m -short ./drivers
 
 # WITHOUT names steps to leave out.
-RELEASE_STEPS := generating many-statements further-statements differential-mutants values newer-values mixed-values parity decoding extensions pgvector race-units race-bubbles race-servers release chart tools pools applications clients pgcopydb pglogical upgrades versions many-groups cost speed chaos network packets stalls chaos-mutants
+RELEASE_STEPS := generating many-statements further-statements differential-mutants values newer-values mixed-values parity standby newer-standby decoding extensions pgvector race-units race-bubbles race-servers release chart tools pools applications clients pgcopydb pglogical upgrades versions many-groups cost speed chaos network packets stalls chaos-mutants
 test-release: versions build postgis ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, applications, PostgreSQL 16 to 19, and upgrades from all released commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
@@ -147,6 +147,10 @@ step-mixed-values:
 	@bin=$$(test/versions/fetch.sh 18) && $(GO_TEST) -timeout 1h ./test/values -values.duration=20m -values.newer=$$bin
 step-parity:
 	@$(GO_TEST) -timeout 1h ./test/parity -parity.duration=10m -parity.mutants
+step-standby:
+	@$(GO_TEST) -timeout 90m ./test/standby -standby.duration=10m -standby.mutants
+step-newer-standby:
+	@bin=$$(test/versions/fetch.sh 18) && QUORATE_POSTGRES_BIN=$$bin $(GO_TEST) -timeout 30m ./test/standby -standby.duration=10m
 step-decoding:
 	@$(GO_TEST) -timeout 90m -run '^Test(Decoding|ReusedCatalogRows|Mutants)$$' ./test/decoding -decoding.duration=10m -decoding.reuses-for=5m -decoding.mutants \
 		-decoding.seed=$$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')

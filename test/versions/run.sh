@@ -18,8 +18,8 @@ shift 2
 
 # Packages that run whole, and single tests of other packages.
 whole=(./replication/internals)
-parts=(./replication/capture ./test/core ./test/cluster ./test/features ./cmd/quorate ./sidecar/shard/restore/undo)
-tests=(TestRunning TestCutShort TestFailover TestTemporaryTablesHoldNothingUp/a_fast_shutdown TestRewind/repair_meets_later_insert TestRewind/what_rows_cannot_say TestFeatures TestOldArchives TestScriptRefuses)
+parts=(./replication/capture ./test/core ./test/cluster ./test/features ./test/standby ./cmd/quorate ./sidecar/shard/restore/undo)
+tests=(TestRunning TestCutShort TestFailover TestTemporaryTablesHoldNothingUp/a_fast_shutdown TestRewind/repair_meets_later_insert TestRewind/what_rows_cannot_say TestFeatures TestOldArchives TestScriptRefuses TestEveryFunctionIsJudged)
 if [ "$set" = short ]; then
 	parts+=(./replication/catalog ./replication/preflight ./replication/replay ./snapshot)
 	tests+=(TestLargeBatchIsNotPublished TestTableFirstMetInALargeBatchIsPublishedAfterwards TestRenamedSchemas TestProbePrograms)
@@ -29,7 +29,7 @@ if [ "$set" = short ]; then
 else
 	whole+=(./replication/{catalog,preflight,pgsession,replay,sequence,walsend} ./sidecar/gateway ./snapshot ./test/typenumbers)
 	parts+=(./test/decoding)
-	tests+=(TestDecoding TestFurtherDatabases TestDatabasesThroughGateways)
+	tests+=(TestDecoding TestStandby TestFurtherDatabases TestDatabasesThroughGateways)
 fi
 pattern=$(printf '^%s$|' "${tests[@]}" | sed 's,/,$/^,g; s,|$,,')
 

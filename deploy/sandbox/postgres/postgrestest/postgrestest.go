@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"strings"
@@ -54,9 +55,21 @@ func StartFrom(t testing.TB, bin string, settings map[string]string) *postgres.S
 	return startUntilEnd(t, &postgres.Server{BinDir: bin, Settings: settings, Wear: wear(t.Name(), ofOneTest)}, InMemory(), nil)
 }
 
-func startUntilEnd(t testing.TB, s *postgres.Server, root string, original *postgres.Server) *postgres.Server {
+// StartStandby runs a streaming standby of a server, with that server's settings, until the test ends.
+func StartStandby(t testing.TB, primary *postgres.Server) *postgres.Server {
 	t.Helper()
-	if err := start(s, root, original); err != nil {
+	s := &postgres.Server{BinDir: primary.BinDir, Settings: map[string]string{}}
+	maps.Copy(s.Settings, primary.Settings)
+	s.Settings["primary_conninfo"] = fmt.Sprintf("host=127.0.0.1 port=%d user=postgres", primary.Port)
+	return startUntilEnd(t, s, InMemory(), func(ctx context.Context, s *postgres.Server) error { return s.InitFrom(ctx, primary) })
+}
+
+// initializer makes the data directory of a server; nil: that of a new one.
+type initializer func(context.Context, *postgres.Server) error
+
+func startUntilEnd(t testing.TB, s *postgres.Server, root string, initialize initializer) *postgres.Server {
+	t.Helper()
+	if err := start(s, root, initialize); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
@@ -105,7 +118,8 @@ func (s *Shared) Copy(t testing.TB, prepare func(*postgres.Server) error) *postg
 	if s.err != nil {
 		t.Fatal(s.err)
 	}
-	return startUntilEnd(t, &postgres.Server{BinDir: s.server.BinDir, Settings: s.Settings, Wear: wear(t.Name(), ofOneTest)}, InMemory(), s.server)
+	return startUntilEnd(t, &postgres.Server{BinDir: s.server.BinDir, Settings: s.Settings, Wear: wear(t.Name(), ofOneTest)}, InMemory(),
+		func(ctx context.Context, copied *postgres.Server) error { return copied.InitAs(ctx, s.server) })
 }
 
 // Run is TestMain of a package whose tests share servers. It does not return.
@@ -122,9 +136,8 @@ func Run(m *testing.M, shared ...*Shared) {
 	os.Exit(code)
 }
 
-// start gives a server its programs, port and directory, and runs it: as a copy of original, unless that is nil. It
-// leaves nothing behind if it fails.
-func start(s *postgres.Server, root string, original *postgres.Server) (err error) {
+// start gives a server its programs, port and directory, and runs it. It leaves nothing behind if it fails.
+func start(s *postgres.Server, root string, initialize initializer) (err error) {
 	if s.BinDir == "" {
 		if s.BinDir, err = postgres.BinDir(); err != nil {
 			return err
@@ -138,8 +151,8 @@ func start(s *postgres.Server, root string, original *postgres.Server) (err erro
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	if err = os.Chmod(s.Dir, 0o755); err == nil && original != nil {
-		err = s.InitAs(ctx, original)
+	if err = os.Chmod(s.Dir, 0o755); err == nil && initialize != nil {
+		err = initialize(ctx, s)
 	} else if err == nil {
 		err = s.Init(ctx)
 	}
