@@ -43,7 +43,7 @@ const callFixture = "CREATE SCHEMA calls; " + stock + `; CREATE VIEW item_view A
 	CREATE FUNCTION twice(n int DEFAULT 1) RETURNS int RETURN 2 * n; COMMENT ON TABLE items IS 'stock'; SELECT lo_from_bytea(424242, 'content');
 	CREATE TABLE notes (n int, tags int[]); CREATE INDEX notes_brin ON notes USING brin (n); CREATE INDEX notes_gin ON notes USING gin (tags)`
 
-var words = []string{"'items'", "'SELECT'", "'" + role + "'", "'USAGE'", "'id'", "'calls'", "'" + database + "'", "'CREATE'", "'UTC'", "'day'", "'UTF8'", "'int4'", "'twice'", "'twice(int)'",
+var words = []string{"'items'", "'calls'", "'SELECT'", "'" + role + "'", "'USAGE'", "'id'", "'" + database + "'", "'CREATE'", "'UTC'", "'day'", "'UTF8'", "'int4'", "'twice'", "'twice(int)'",
 	"'EXECUTE'", "'counter'", "'application_name'", "'SET'", "'plpgsql'", "'pg_default'", "'default'", "'2020'", "'YYYY'", "'pg_class'"}
 
 // simpleArguments has the values of each type that a call may get. None makes a function sleep for long, or names a process.
@@ -75,7 +75,7 @@ func (c call) value() string {
 }
 
 // triesMax bounds the search for the arguments of one function.
-const triesMax = 700
+const triesMax = 1200
 
 // nothing matches the results of functions that have found no object.
 var nothing = regexp.MustCompile(`\(` + null + `\)$|unknown \(OID|"\?\?\?"`)

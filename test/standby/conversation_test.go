@@ -90,6 +90,7 @@ func (c *conversation) play(p play) {
 	if c.sayAll(p, p.statements) && len(p.probes) > 0 {
 		c.left = append(c.left, p)
 	}
+	c.rollBack() // An error in the midst of a query string leaves its transaction open.
 }
 
 // probe asks what a play has left.

@@ -160,7 +160,7 @@ var families = []family{
 		reason: "Its result is void. The wrapper is in SQL, for which PostgreSQL gives null instead of an empty text."},
 	{name: "maintenance", accepts: onFollower, functions: `
 		brin_desummarize_range brin_summarize_new_values brin_summarize_range gin_clean_pending_list pg_clear_attribute_stats pg_clear_relation_stats
-		pg_restore_attribute_stats pg_restore_relation_stats`, kinds: []string{"a vacuum", "a reindexing", "a clustering"},
+		pg_restore_attribute_stats pg_restore_relation_stats`, kinds: []string{"a vacuum", "a reindexing"},
 		reason: "A follower has files and statistics of its own, and may tend them."},
 	{name: "listeners", accepts: onFollower, kinds: []string{"a listener", "a reset"}, reason: "The gateway brings the leader's notifications to the follower."},
 	{name: "snapshots", delicate: true, own: everywhere, functions: `
@@ -201,6 +201,8 @@ var families = []family{
 		reason: "Each region has its own state of such a sequence. A promoted standby begins it again too."},
 	{name: "locks and isolation in a follower", accepts: onFollower, kinds: []string{"a strong table lock", "a serializable read"},
 		reason: "A follower is not in recovery. It grants both, but they take no account of the leader's sessions."},
+	{name: "a clustering", accepts: onFollower, kinds: []string{"a clustering"},
+		reason: "PostgreSQL allows it in a read-only transaction, and fires no event trigger. Its mark on the index stays in the follower."},
 	{name: "the setting of a hot standby", own: onFollower, kinds: []string{"the setting of a hot standby"}, reason: "No server of a cluster is in recovery."},
 	{name: "the place of a row, and stored OIDs", own: everywhere, kinds: []string{"the place of a row", "the stored number of a table"},
 		reason: "Logical replay keeps neither, and nor does a dump."},

@@ -1,7 +1,6 @@
 package standby
 
-// kind is one thing that applications do. In its SQL, @ is a name and # a number that no other play has. Its statements
-// end outside a transaction.
+// kind is one thing that applications do. In its SQL, @ is a name and # a number that no other play has.
 type kind struct {
 	name       string
 	statements []string
@@ -72,7 +71,7 @@ var kinds = []kind{
 	{name: "a vacuum", statements: sql{"VACUUM ANALYZE items"}},
 	{name: "a reindexing", statements: sql{"REINDEX TABLE items"}},
 	{name: "a clustering", statements: sql{"CLUSTER items USING items_pkey"}},
-	{name: "two-phase commit", statements: sql{"BEGIN", "PREPARE TRANSACTION '@'", "ROLLBACK"}},
+	{name: "two-phase commit", statements: sql{"BEGIN", "PREPARE TRANSACTION '@'"}},
 
 	// What no standby has
 	{name: "an unlogged table", statements: sql{"CREATE UNLOGGED TABLE @ AS SELECT 1 AS n; CREATE VIEW @_view AS TABLE @",
@@ -93,8 +92,8 @@ var kinds = []kind{
 	{name: "a row lock", statements: sql{"SELECT id FROM items WHERE id = 20 FOR UPDATE", "SELECT id FROM items WHERE id = 20 FOR KEY SHARE"}},
 	{name: "a weak table lock", statements: sql{"BEGIN", "LOCK items IN ACCESS SHARE MODE", "LOCK items IN ROW EXCLUSIVE MODE", "COMMIT"}},
 	{name: "a strong table lock", statements: sql{"BEGIN", "LOCK items", "COMMIT"}},
-	{name: "a serializable read", statements: sql{"BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT count(*) FROM items; COMMIT", "ROLLBACK"}},
-	{name: "a transaction that asks to write", statements: sql{"BEGIN READ WRITE; INSERT INTO items VALUES (#); COMMIT", "ROLLBACK"}},
+	{name: "a serializable read", statements: sql{"BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT count(*) FROM items; COMMIT"}},
+	{name: "a transaction that asks to write", statements: sql{"BEGIN READ WRITE; INSERT INTO items VALUES (#); COMMIT"}},
 	{name: "whether the server writes", statements: sql{"SHOW transaction_read_only", "SELECT pg_is_in_recovery()"}},
 	{name: "the setting of a hot standby", statements: sql{"SHOW in_hot_standby"}},
 
