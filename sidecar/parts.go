@@ -46,7 +46,7 @@ type parts struct {
 func (p *process) newParts(c shard.Config) *parts {
 	outcomes := &compare.Outcomes{}
 	flushed := func() uint64 { return p.slots.Flushed(mainGroup) }
-	r := region.New(region.Config{Shards: c, LogFlushed: flushed, Seeding: p.back.seeding, Outcomes: outcomes, Prober: p.prober, Examiner: p.profiles,
+	r := region.New(region.Config{Shards: c, LogFlushed: flushed, Seeding: p.back.seeding, Outcomes: outcomes, Prober: p.prober, Examiner: p.profiles, Dial: p.peers.Conn,
 		Doubt: p.gateway.Local().Doubt(), GatewayClients: p.gateway.Local().Clients(), Result: p.gateway.Local().Results().Take,
 		Explain: p.gateway.Local().EarlyCommits().Explain, Blame: p.gateway.Local().EarlyCommits().Blame})
 	shards := r.Shards()

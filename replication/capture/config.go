@@ -40,6 +40,8 @@ type Config struct {
 	// Unawaited is called within a transaction whose COMMIT does not wait for the stream,
 	// because a gateway waits instead; nil: nobody wants to know.
 	Unawaited func()
+	// WantsSnapshot is called for each message with entry.WantsSnapshotPrefix, and must not wait; nil: nobody wants to know.
+	WantsSnapshot func()
 	// HeldUp is called after a large transaction for which another commit has waited a second or
 	// more, by the read loop or by Stream.Confirm; nil: nobody wants to know.
 	HeldUp func(Holdup)

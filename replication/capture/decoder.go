@@ -40,6 +40,7 @@ type decoder struct {
 	proposals        uint64            // the number of such commits
 	authentic        func(xid uint64, content []byte) bool
 	unawaited        func()
+	wantsSnapshot    func()
 	oneLog           func(schema, other string) bool
 	torn             func(b Begin, other string)
 	foreign          func(schema string, secondary bool) // called for transactions that replay wrote here; may be nil
@@ -296,6 +297,9 @@ func (d *decoder) onLogicalMessage(ctx context.Context, m []byte) error {
 	if lm.Transactional && d.tx.replayed && !d.tx.changed && string(lm.Prefix) == entry.UnpublishedPrefix {
 		d.tx.begin.Schema, d.tx.changed = string(lm.Content), true // it stands for the rows
 	}
+	if d.wantsSnapshot != nil && string(lm.Prefix) == entry.WantsSnapshotPrefix {
+		d.wantsSnapshot()
+	}
 	// A message outside a transaction exists even if the transaction that sent it was
 	// aborted, so it is not part of the database's history.
 	if !lm.Transactional || d.tx.replayed {
@@ -325,7 +329,7 @@ func (d *decoder) onLogicalMessage(ctx context.Context, m []byte) error {
 	if !bytes.HasPrefix(lm.Prefix, []byte(entry.ReservedPrefix)) {
 		return d.onApplicationMessage(ctx, m)
 	}
-	if string(lm.Prefix) != entry.SignedTagPrefix && string(lm.Prefix) != entry.GeneratedPrefix && string(lm.Prefix) != entry.DDLPrefix && !bytes.HasPrefix(lm.Prefix, []byte(entry.CommandPrefix)) {
+	if !isSigned(lm.Prefix) {
 		return nil // our own bookkeeping changes no database
 	}
 	if d.authentic != nil && !d.authentic(d.tx.begin.Xid, lm.Content) {
@@ -353,6 +357,15 @@ func (d *decoder) onLogicalMessage(ctx context.Context, m []byte) error {
 		return nil // it goes where its row has gone, and there was none
 	}
 	return d.keep(ctx, m)
+}
+
+// isSigned reports whether quorate.send writes the messages with a prefix.
+func isSigned(prefix []byte) bool {
+	switch string(prefix) {
+	case entry.SignedTagPrefix, entry.GeneratedPrefix, entry.SnapshotPrefix, entry.DDLPrefix:
+		return true
+	}
+	return bytes.HasPrefix(prefix, []byte(entry.CommandPrefix))
 }
 
 // schemaOf returns the schema that a message is about; empty if it is about all of them, or

@@ -89,6 +89,7 @@ var objectFiles = []string{
 	"history",
 	"slots",
 	"outcome",
+	"snapshots",
 	"status",
 	"standby",
 	"draws",

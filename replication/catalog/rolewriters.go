@@ -13,7 +13,7 @@ import (
 
 // clientTransactions selects the transactions of all databases that have an id and are not the sidecar's.
 const clientTransactions = `SELECT a.pid, a.backend_start, a.backend_type, x.next::text::bigint + pg_catalog.age(x.next::xid) - pg_catalog.age(a.backend_xid) AS xid
-	FROM pg_catalog.pg_stat_activity a, pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot()) x (next)
+	FROM pg_catalog.pg_stat_activity a, pg_catalog.pg_snapshot_xmax(quorate.own_snapshot()) x (next)
 	WHERE a.backend_xid IS NOT NULL AND a.backend_type NOT IN (` + serversOwn + `)
 	  AND (` + ownname.Session + ` AND a.usename = session_user) IS NOT TRUE`
 

@@ -12,7 +12,7 @@ import (
 func RunningTransactions(ctx context.Context, conn *pgx.Conn) (map[uint32]string, error) {
 	// A snapshot's xmax gives the epoch. It follows the newest completed transaction, so running ones are on both sides of it.
 	rows, err := conn.Query(ctx, `SELECT a.pid, quorate.name_transaction((recent::text::bigint + age(recent::xid) - age(a.backend_xid))::text, l.log)
-		FROM pg_snapshot_xmax(pg_current_snapshot()) recent, pg_stat_activity a LEFT JOIN quorate.entered l USING (pid)
+		FROM pg_snapshot_xmax(quorate.own_snapshot()) recent, pg_stat_activity a LEFT JOIN quorate.entered l USING (pid)
 		WHERE a.datname = current_database() AND a.backend_type = 'client backend' AND a.backend_xid IS NOT NULL`)
 	if err != nil {
 		return nil, fmt.Errorf("list running transactions: %w", err)

@@ -196,6 +196,13 @@ const AnalyzePrefix = CommandPrefix + "analyze"
 // to 17 lack. It is signed like a command, but belongs to the rows, and gives its transaction no batch of its own.
 const GeneratedPrefix = ReservedPrefix + "generated"
 
+// SnapshotPrefix is the prefix of the message with the leader's snapshot; see quorate.send_snapshot. It is signed like a
+// command, but changes no schema, so it gives its transaction no batch of its own.
+const SnapshotPrefix = ReservedPrefix + "snapshot"
+
+// WantsSnapshotPrefix is the prefix of the message, outside any transaction, by which a database asks for that one.
+const WantsSnapshotPrefix = LocalPrefix + ".snapshot"
+
 // BuildsPrefix is the prefix of the message that lists the leader's long index builds; see package ahead.
 const BuildsPrefix = CommandPrefix + "builds"
 

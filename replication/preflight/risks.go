@@ -53,7 +53,7 @@ var (
 			name:  "stored_transaction_ids",
 			query: columnsOf("xid,xid8,pg_snapshot,txid_snapshot"),
 			text:  "stored transaction ids keep their order, but only the server that has assigned them knows their status and their commit time, and these columns hold such ids",
-			mend:  "ask quorate.outcome instead of pg_xact_status, and compare the ids with the current snapshot only through a gateway" + seeIDs,
+			mend:  "ask quorate.outcome instead of pg_xact_status" + seeIDs,
 		},
 		{
 			name:  "stored_wal_positions",

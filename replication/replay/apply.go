@@ -266,6 +266,9 @@ func (s *Session) try(ctx context.Context, batch []Transaction, force bool) (boo
 	if err := a.finish(); err != nil {
 		return false, err
 	}
+	if err := s.noteCommits(ctx, s.conn, batch, a.snapshotSlots); err != nil {
+		return false, err
+	}
 	if a.changedSchema {
 		defer s.abandonSchemaChanges(nil) // that have begun during this batch
 	}
@@ -362,6 +365,7 @@ type applier struct {
 	admit         func(*entry.Change) error // of a Running, which asks about all but rows; otherwise nil
 	guessed       *guessed                  // of a Running; nil: the last change was no guess
 	changedSchema bool                      // in this batch
+	snapshotSlots []uint64                  // of this batch that have the leader's snapshot
 
 	tx      *Transaction
 	bodies  int           // number of bodies of tx begun so far

@@ -64,6 +64,8 @@ func (a *applier) change(c *entry.Change) error {
 			return a.largeObject(c.Content)
 		case entry.SequencePrefix:
 			return a.setSequence(c.Content)
+		case entry.SnapshotPrefix:
+			return a.takeSnapshot(c.Content)
 		case entry.AnalyzePrefix:
 			return a.queueAnalyze(c.Content)
 		case entry.GuessPrefix:

@@ -125,6 +125,9 @@ func (s *Session) commitIn(ctx context.Context, other *Session, t *Transaction) 
 	if _, err := other.conn.Exec(ctx, take, s.cfg.Origin); err != nil {
 		return err
 	}
+	if err := s.noteCommits(ctx, other.conn, []Transaction{*t}, nil); err != nil {
+		return err
+	}
 	other.notesMoves = s.notesMoves
 	if _, err := other.commit(ctx, t, true); err != nil {
 		return err

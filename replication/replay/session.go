@@ -145,6 +145,7 @@ type Session struct {
 
 	restoring  string // the query of afterCommand
 	notesMoves bool   // the database can note the moves of the origin: see rollback.go
+	unasked    bool   // it is known to keep no snapshot of the leader: see snapshots.go
 
 	prefetcher *prefetch.Reader // nil in the holder of a Shared
 

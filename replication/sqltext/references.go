@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Reference is something that a text uses, and that not every server can serve. Unlike EachUse, References leaves out what is
+// Reference is something that a text uses, and that not every server can serve. References leaves out what is
 // in doubt, because its caller refuses statements.
 type Reference struct {
 	Kind ReferenceKind

@@ -14,27 +14,6 @@ func RelationOf(name string) Name { return NameOf(name) ^ relationBit }
 // PreparedOf returns the digest of a prepared statement's name.
 func PreparedOf(name string) Name { return NameOf(name) ^ preparedBit }
 
-// EachUse is EachCall for all that a text may run. So f also gets RelationOf each identifier, because that may be a view, and
-// PreparedOf each name after EXECUTE. A view in a string that the text runs comes as the name of a routine.
-func EachUse(text string, f func(Name)) {
-	EachCall(text, f)
-	eachRelation(text, f)
-}
-
-// EachUseInRoutine is EachUse for the body of a routine.
-func EachUseInRoutine(language, body string, f func(Name)) {
-	EachCallInRoutine(language, body, f)
-	eachRelation(body, f)
-}
-
-func eachRelation(text string, f func(Name)) {
-	eachIdentifier(text, func(before token, name Name) {
-		if f(name ^ relationBit); before.kind == keyword && strings.EqualFold(before.text, "execute") {
-			f(name ^ preparedBit)
-		}
-	})
-}
-
 // EachPrepare calls f with PreparedOf each name after PREPARE.
 func EachPrepare(text string, f func(Name)) {
 	eachIdentifier(text, func(before token, name Name) {

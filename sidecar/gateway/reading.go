@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"quorate/replication/sqltext"
 	"quorate/sidecar/gateway/flow"
@@ -15,7 +14,6 @@ import (
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/script"
-	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/postgres/pgwire"
 )
 
@@ -54,7 +52,6 @@ func (g *Gateway) beginReading(s *session) error {
 	chosen := cmp.Or(parameters[routing.ReadSetting], localserver.LevelIn(s.backend.Greeting))
 	parameters[routing.ReadSetting] = cmp.Or(chosen, routing.LocalLevel)
 	if !s.request.Writes && s.replicated && !g.apart(s) {
-		s.track.WatchSnapshots(s.database.snapshotReaders)
 		s.track.UseScreen(screen{gateway: g, session: s})
 		g.awaitSurvey(s.ctx, s.database)
 	}
@@ -67,25 +64,6 @@ func (g *Gateway) beginReading(s *session) error {
 func (d *database) setsLevel(calls *sqltext.Calls) bool {
 	routines := d.routines.Load()
 	return routines != nil && routines.SetsLevel(calls)
-}
-
-// snapshotReaders returns those of the last survey.
-func (d *database) snapshotReaders() tracker.SnapshotReaders {
-	if routines := d.routines.Load(); routines != nil {
-		return routines.SnapshotReaders()
-	}
-	return nil
-}
-
-// levelFor returns the level for what the client sends next. A follower's snapshot shows transactions as complete whose rows
-// it may lack, and programs ask it whether they may read here. So such a question is linearizable, unless the session has
-// chosen a level. See decision 0240. The caller holds mu.
-func (s *session) levelFor(p []byte) level {
-	asked := s.reading.level
-	if asked.name == routing.LocalLevel && !s.choseLevel() && s.track.ReadsSnapshot(p) {
-		return level{since: time.Now}
-	}
-	return asked
 }
 
 // choseLevel reports whether the session reads at a level of its own choice. The caller holds mu.
@@ -111,7 +89,7 @@ func (s *session) refresh(p []byte) (fresh, waited bool) {
 	}
 	r.waited = r.waited || r.level.since != nil || r.level.name == routing.UnconfirmedLevel
 	routing.ReadUnconfirmed(b.Conn, r.level.name == routing.UnconfirmedLevel)
-	asked := s.levelFor(p)
+	asked := r.level
 	if asked.since == nil || !s.track.Runs(p) || s.request.Writes && !s.track.MayRead(p) {
 		return true, false
 	}
@@ -143,10 +121,6 @@ func (s *session) refresh(p []byte) (fresh, waited bool) {
 func tooOld(region string, asked level, err error) *refusal.Error {
 	why := refusal.New(refusal.CodeCannotConnectNow, "terminating connection because region %s cannot show data that is new enough for %s = %s", region, routing.ReadSetting, asked.name)
 	why.Detail, why.Hint = err.Error(), "Connect again later or to another region, or read with a larger bound."
-	if asked.name == "" {
-		why.Message = "terminating connection because region " + region + " cannot catch up for a statement that reads the current snapshot"
-		why.Hint = "Connect again later or to another region. With " + routing.ReadSetting + " = local such a statement does not wait, but its snapshot may show commits that the region lacks."
-	}
 	return why
 }
 

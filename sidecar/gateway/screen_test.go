@@ -35,7 +35,7 @@ func TestFollowerRefusesWhatItLacks(t *testing.T) {
 	for _, part := range []struct {
 		name string
 		run  func()
-	}{{"generated", s.generated}, {"statements", s.statements}, {"protocol", s.protocol}, {"shards", s.shards}} {
+	}{{"generated", s.generated}, {"statements", s.statements}, {"protocol", s.protocol}, {"chosen", s.chosen}, {"shards", s.shards}} {
 		t.Run(part.name, func(t *testing.T) { s.t = t; part.run() })
 	}
 }
@@ -75,6 +75,18 @@ func (s *screenScene) expect(client *rawClient, want string, statements ...strin
 	}
 }
 
+// Each link makes an object that evaluates an expression, and gives an expression that runs the object.
+var chainLinks = []struct{ define, use string }{
+	{"CREATE VIEW %s AS SELECT %s AS v", "(SELECT v FROM %s)"},
+	{"CREATE VIEW public.%s AS SELECT %s AS v", "(TABLE public.%s)"},
+	{"CREATE FUNCTION %s() RETURNS text LANGUAGE sql AS $f$SELECT %s$f$", "%s()"},
+	{"CREATE FUNCTION %s() RETURNS text RETURN %s", "public.%s /* call */ ()"},
+	{"CREATE FUNCTION %s() RETURNS text BEGIN ATOMIC SELECT %s; END", "%s()"},
+	{"CREATE FUNCTION %s() RETURNS text LANGUAGE plpgsql AS $f$BEGIN RETURN %s; END$f$", "%s()"},
+	{"CREATE FUNCTION %s() RETURNS text LANGUAGE plpgsql AS $f$DECLARE r text; BEGIN EXECUTE $q$SELECT %s$q$ INTO r; RETURN r; END$f$", "%s()"},
+	{"CREATE FUNCTION %s(given text DEFAULT %s) RETURNS text RETURN given", "%s()"},
+}
+
 // generated builds chains of views and routines. The leader's answer tells what each ends in. The follower must refuse exactly
 // those that end in a hazard, in whichever way they are sent.
 func (s *screenScene) generated() {
@@ -84,7 +96,7 @@ func (s *screenScene) generated() {
 		"(WITH tokens AS (SELECT version()) TABLE tokens)"}
 	var definitions []string
 	for n := range *seeds {
-		w, name, inner := choose(random, snapshotWrappers...), fmt.Sprintf(choose(random, "link%d", "Link%d", `"Link %d"`), n), choose(random, expressions...)
+		w, name, inner := choose(random, chainLinks...), fmt.Sprintf(choose(random, "link%d", "Link%d", `"Link %d"`), n), choose(random, expressions...)
 		if !strings.Contains(w.define, "DEFAULT") || !strings.HasPrefix(inner, "(") { // a default cannot have a subquery
 			definitions, expressions = append(definitions, fmt.Sprintf(w.define, name, inner)), append(expressions, fmt.Sprintf(w.use, name))
 		}
@@ -196,4 +208,29 @@ func (s *screenScene) shards() {
 		s.expect(client, "", "TABLE "+tables[0], "NOTIFY news")
 		s.expect(client, refusal.CodeNotSupported, "TABLE "+tables[1])
 	}
+}
+
+// chosen checks that a session which has chosen the level local may read xmin, for as long as that choice is in force.
+func (s *screenScene) chosen() {
+	const question, refused = "SELECT xmin FROM public.orders", refusal.CodeNotSupported
+	client := s.reader("r2", "")
+	for _, step := range []struct{ sql, want string }{
+		{"SHOW quorate.read", refused}, {"SET quorate.read = local", ""}, {"RESET work_mem", ""}, {"RESET quorate.read", refused},
+		{"SELECT set_config('quorate.read', 'local', false)", ""}, {"DISCARD ALL", refused},
+		{"SET quorate.read TO 'local'", ""}, {"SET quorate.read TO DEFAULT", refused},
+		{"SET quorate.read = unconfirmed", ""}, {"RESET ALL", refused},
+		{"BEGIN; SET LOCAL quorate.read = local", ""}, {"COMMIT", refused},
+		{"BEGIN; SET quorate.read = local", ""}, {"ROLLBACK", refused},
+		{"BEGIN; SET quorate.read = local", ""}, {"COMMIT", ""}, {"RESET ALL", refused},
+		{"SET quorate.read = local; SELECT 1/0", refused},
+	} {
+		client.ask(step.sql)
+		if got, _ := client.ask(question); codeIn(got) != step.want {
+			s.t.Errorf("after %s the question gets %q, want the code %q", step.sql, got, step.want)
+		}
+	}
+	s.expect(s.reader("r2", "quorate.read=local"), "", question)
+	s.exec(s.t, "ALTER ROLE client SET quorate.read = local")
+	s.expect(s.reader("r2", ""), "", question)
+	s.exec(s.t, "ALTER ROLE client RESET quorate.read")
 }

@@ -18,7 +18,7 @@ import (
 	"quorate/sidecar/status/admin"
 )
 
-const askVisible = "SELECT ARRAY(SELECT x FROM unnest($1::int8[]) x WHERE pg_visible_in_snapshot(x::text::xid8, pg_current_snapshot()))"
+const askVisible = "SELECT ARRAY(SELECT x FROM unnest($1::int8[]) x WHERE pg_visible_in_snapshot(x::text::xid8, quorate.own_snapshot()))"
 
 var errTermEnded = errors.New("a term of this region ended before the commit was confirmed")
 

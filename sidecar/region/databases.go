@@ -34,7 +34,7 @@ func (c *connection) connectDatabases(ctx context.Context) error {
 	c.databases = database.NewSet(database.Config{
 		Region: databasesRegion{c}, Monitor: c.mu, Server: c.server, Logger: c.log, Name: c.cfg.Region, Shard: c.main.Name(), DataDir: c.cfg.DataDir,
 		ClusterID: c.region.clusterID, Incarnation: c.region.database.incarnation, Unfit: c.unfitForFurther(), ObstacleElsewhere: c.region.obstacleElsewhere,
-		Committed: &c.committed, WithoutRoles: !c.cfg.ReplicateRoles, Refused: c.noteRefused,
+		Committed: &c.committed, WithoutRoles: !c.cfg.ReplicateRoles, Refused: c.noteRefused, WantsSnapshot: c.region.snapshots.Want,
 		Prepare: c.prepareFurther, NewSampler: c.newSampler, Replay: c.furtherReplay, Streaming: c.streamingConfig, Serve: c.serveDatabase,
 	})
 	err := c.databases.Connect(ctx)
@@ -115,7 +115,7 @@ func (c *connection) serveDatabase(ctx context.Context, d *database.Database) er
 		views.Due = d.Gauge.DueWithin(idleViewsEvery)
 	}
 	g.Go(func() error { return views.Run(ctx) })
-	for _, run := range []func(context.Context, *database.Database) error{c.sampleSequences, c.sendUnreported, repeatAnalyze, c.announceBuilds, c.fitBrakes, c.followLevel, hideSessions} {
+	for _, run := range []func(context.Context, *database.Database) error{c.sampleSequences, c.sendUnreported, repeatAnalyze, c.announceBuilds, c.fitBrakes, c.followLevel, c.shareSnapshots, hideSessions} {
 		g.Go(func() error { return run(ctx, d) })
 	}
 	d.Builder.Run(ctx)

@@ -25,6 +25,7 @@ import (
 	"quorate/sidecar/postgres/clients"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/postgres/probing"
+	"quorate/sidecar/region/leadersnapshot"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/shard/monitor"
 	"quorate/sidecar/shard/seeding"
@@ -55,6 +56,7 @@ type Region struct {
 
 	gatewayClients *clients.Registry
 	proofs         *prover.Prover
+	snapshots      *leadersnapshot.Exchange
 	result         func(entry.Tag, uint64) []byte   // see Config.Result
 	explain        func(process uint32, why string) // see Config.Explain
 	blame          func(process uint32, why string) // see Config.Blame
@@ -105,6 +107,8 @@ type Config struct {
 	Doubt      *doubt.State      // that the gateway obeys; nil: there is no gateway
 	// GatewayClients has the sessions that gateways have opened with this server; nil: there is no gateway.
 	GatewayClients *clients.Registry
+	// Dial returns the connection to another region.
+	Dial func(region string) (*grpc.ClientConn, error)
 	// Result returns entry.Payload.Result for a transaction, and may wait for a moment; nil: there is no gateway.
 	Result func(tag entry.Tag, xid uint64) []byte
 	// Explain tells a gateway's client why its session is about to be terminated; nil: there is no gateway.
@@ -129,6 +133,7 @@ func New(c Config) *Region {
 	r.shards = shard.NewSet(s, shard.Shared{Database: r, Monitor: r.mu, Ledger: r.ledger, Health: r.health, Stoppages: r.stoppages})
 	r.main = r.shards.Main()
 	r.log = r.main.Logger()
+	r.snapshots = leadersnapshot.New(leadersnapshot.Config{Region: r.cfg.Region, Leader: r.main.Leader, Dial: c.Dial, Logger: r.log})
 	r.shards.AddToStatus(r.addToStatus)
 	r.health.AddSource(r.reportHealth)
 	r.proofs = prover.New(prover.Config{
@@ -155,6 +160,7 @@ func (r *Region) Run(ctx context.Context, db *pgserver.Server, member *cluster.M
 
 // Register registers the service with which other regions ask for their turn to be seeded.
 func (r *Region) Register(server *grpc.Server) {
+	r.snapshots.Register(server)
 	sidecarpb.RegisterSeedingServer(server, &seeding.PermitService{ClusterID: r.clusterID, Leads: func() (paxosgroup.Ballot, time.Time) {
 		if now := r.main.Snapshot(); now.Writable {
 			return now.Proposing, now.OpenSince

@@ -144,7 +144,7 @@ type observation struct {
 // askState has all questions that are asked twice a second. It reads the list of sessions once, and calls the
 // functions behind PostgreSQL's views, whose joins would take most of its time.
 const askState = `SELECT pg_postmaster_start_time(), pg_conf_load_time(), pg_current_wal_flush_lsn()::text, current_setting('synchronous_standby_names'), a.*, d.*,
-		ARRAY(SELECT x FROM unnest($4::int8[]) x WHERE pg_visible_in_snapshot(x::text::xid8, pg_current_snapshot())),
+		ARRAY(SELECT x FROM unnest($4::int8[]) x WHERE pg_visible_in_snapshot(x::text::xid8, quorate.own_snapshot())),
 		` + pgserver.PublicationMark + `
 	FROM (SELECT count(*) FILTER (WHERE application_name = $2 AND pid = ANY (senders) AND pid IS DISTINCT FROM ours) AS standbys,
 			bool_or(pid = ours) IS TRUE AS sending, bool_or(wait_event = 'SyncRep') IS TRUE AS commit_waits, count(datid) AS sessions

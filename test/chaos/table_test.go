@@ -311,7 +311,7 @@ var mutantsOfOneLog = []mutant{
 	{
 		name:    "the short cut takes any snapshot",
 		breaks:  "a transaction whose snapshot is older than the opening of the fence can write",
-		objects: []edit{{"fence", "setval('quorate.opened_below', pg_snapshot_xmax(pg_current_snapshot())::text::bigint)", "setval('quorate.opened_below', 1)"}},
+		objects: []edit{{"fence", "setval('quorate.opened_below', pg_snapshot_xmax(quorate.own_snapshot())::text::bigint)", "setval('quorate.opened_below', 1)"}},
 		tests:   []string{"replication/catalog TestShortCutOfFence"},
 	},
 	{

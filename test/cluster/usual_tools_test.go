@@ -52,12 +52,12 @@ func TestUsualMonitoring(t *testing.T) {
 	const ids = 20_000
 	c.Exec(leader, fmt.Sprintf("DO $$ BEGIN FOR i IN 1..%d LOOP PERFORM pg_current_xact_id(); ROLLBACK; END LOOP; END $$", ids), "INSERT INTO t VALUES (1)")
 	reached := query[int](c, leader, "SELECT xmin::text::int FROM t")
-	c.awaitValue([]string{follower}, "the ids of the leader", fmt.Sprintf("SELECT (pg_snapshot_xmax(pg_current_snapshot())::text::int >= %d)::int", reached), 1)
+	c.awaitValue([]string{follower}, "the ids of the leader", fmt.Sprintf("SELECT (pg_snapshot_xmax(quorate.own_snapshot())::text::int >= %d)::int", reached), 1)
 	c.Backup(true)               // for which a sidecar runs pg_dump
 	time.Sleep(12 * time.Second) // two sleeps of the leader's statement, and longer than the queries' limit
 	for _, region := range c.Names {
 		const others = `SELECT coalesce(string_agg(left(query, 80), E'\n'), '') FROM pg_stat_statements
-			WHERE toplevel AND query !~ 'pg_stat_statements|^SET default_transaction_read_only = |FOR i IN|INTO t|FROM t|pg_snapshot_xmax\(pg_current_snapshot\(\)\)::text::int|^-- ping'`
+			WHERE toplevel AND query !~ 'pg_stat_statements|^SET default_transaction_read_only = |FOR i IN|INTO t|FROM t|pg_snapshot_xmax\(quorate.own_snapshot\(\)\)::text::int|^-- ping'`
 		if seen := query[string](c, region, others); seen != "" {
 			t.Errorf("pg_stat_statements in %s has:\n%s", region, seen)
 		}

@@ -53,6 +53,11 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $list$
         (26, 'setval', 'regclass, bigint, boolean', quorate.at_newest_level(), sets)
       ) w (number, name, arguments, due, body) WHERE w.due
     UNION ALL
+    SELECT (16350 + c.number)::oid, c.name, '',
+           format('IF quorate.is_sidecar() THEN RETURN ORIGINAL; END IF; RETURN coalesce(quorate.follower_snapshot(%L)::text::%s, ORIGINAL);', c.name, c.result)
+      FROM (VALUES (31, 'pg_current_snapshot', 'pg_snapshot'), (32, 'txid_current_snapshot', 'txid_snapshot')) c (number, name, result)
+     WHERE quorate.at_newest_level()
+    UNION ALL
     SELECT (16350 + s.number)::oid, s.name, s.arguments, format('IF NOT quorate.is_sidecar() THEN PERFORM quorate.require_own_id(%s, %L); END IF; %s', s.id, s.name, s.answer)
       FROM (VALUES
         (27, 'pg_xact_status', 'xid8', 'least($1::text::numeric, 9e18)::bigint', 'RETURN ORIGINAL;'),
@@ -227,7 +232,7 @@ BEGIN
     FOR f IN SELECT p.oid, due.body FROM pg_proc p, regexp_match(p.prosrc, '^SELECT pg_catalog[.](?:quorate_)?([a-z_]+)(.*)') called,
                     concat('SELECT pg_catalog.', coalesce((SELECT o.proname FROM pg_proc o WHERE o.proname = ('quorate_' || called[1])::name AND o.oid < 16320 LIMIT 1), called[1]),
                            called[2]) due (body)
-              WHERE p.proname IN ('set_progress', 'own_progress', 'setval', 'xact_status', 'wal_insert_lsn') AND p.pronamespace = 'quorate'::regnamespace AND p.prosrc <> due.body LOOP
+              WHERE p.proname IN ('set_progress', 'own_progress', 'setval', 'own_snapshot', 'xact_status', 'wal_insert_lsn') AND p.pronamespace = 'quorate'::regnamespace AND p.prosrc <> due.body LOOP
         UPDATE pg_proc SET prosrc = f.body WHERE oid = f.oid;
     END LOOP;
 END $$;

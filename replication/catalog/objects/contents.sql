@@ -118,7 +118,7 @@ BEGIN
     IF kind IS NULL THEN
         PERFORM quorate.refuse_old_snapshot('the definition', relation);
     ELSIF online THEN -- An old snapshot would miss the rows of another such refresh, which this one leaves in place.
-        PERFORM quorate.keep_footprint(tag, pg_current_snapshot(), CASE WHEN quorate.keeps_snapshot() THEN rows ELSE '{}' END, rows);
+        PERFORM quorate.keep_footprint(tag, quorate.own_snapshot(), CASE WHEN quorate.keeps_snapshot() THEN rows ELSE '{}' END, rows);
     END IF;
     IF tag <> 'REFRESH MATERIALIZED VIEW' THEN
         PERFORM quorate.send_ddl(tag, caller || '{"search_path": "pg_catalog", "standard_conforming_strings": "on"}', quorate.definition(relation), objects,

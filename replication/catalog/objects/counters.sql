@@ -5,7 +5,7 @@
 CREATE OR REPLACE FUNCTION quorate.later_age(writer xid) RETURNS integer
 LANGUAGE plpgsql AS $$
 BEGIN
-    RETURN CASE WHEN age(writer) > age(pg_snapshot_xmax(pg_current_snapshot())::xid) OR quorate.is_own(writer) THEN age(writer) ELSE 2147483647 END;
+    RETURN CASE WHEN age(writer) > age(pg_snapshot_xmax(quorate.own_snapshot())::xid) OR quorate.is_own(writer) THEN age(writer) ELSE 2147483647 END;
 END $$;
 
 -- row_age is PostgreSQL's age for the xmin of a visible row. A frozen row keeps the id of its writer, which may have run

@@ -175,7 +175,7 @@ BEGIN
             IF opened AND (tag LIKE '% EXTENSION' OR current_setting('quorate.in_script', true) IS DISTINCT FROM 'on') THEN
                 PERFORM quorate.send_relations(false, false);
             END IF;
-            PERFORM set_config('quorate.checked', pg_current_snapshot()::text, true);
+            PERFORM set_config('quorate.checked', quorate.own_snapshot()::text, true);
         END IF;
     END IF;
     IF tag = 'CREATE TABLE' THEN

@@ -89,7 +89,7 @@ DECLARE
 BEGIN
     IF bytes OPERATOR(pg_catalog.>) 32768 THEN
         IF (bytes OPERATOR(pg_catalog./) 8192) OPERATOR(pg_catalog.>) least(32, 4 OPERATOR(pg_catalog.+) ((pg_catalog.pg_current_xact_id()::pg_catalog.text::bigint
-              OPERATOR(pg_catalog.-) pg_catalog.pg_snapshot_xmin(pg_catalog.pg_current_snapshot())::pg_catalog.text::bigint) OPERATOR(pg_catalog./) 2)) THEN
+              OPERATOR(pg_catalog.-) pg_catalog.pg_snapshot_xmin(quorate.own_snapshot())::pg_catalog.text::bigint) OPERATOR(pg_catalog./) 2)) THEN
             RETURN false;
         END IF;
     END IF;

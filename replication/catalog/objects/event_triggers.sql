@@ -250,7 +250,7 @@ BEGIN
         PERFORM quorate.leave_wait(TG_TAG);
     END IF;
     -- The script of an extension may have created roles since the check.
-    IF current_setting('quorate.checked', true) = pg_current_snapshot()::text AND TG_TAG NOT IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN
+    IF current_setting('quorate.checked', true) = quorate.own_snapshot()::text AND TG_TAG NOT IN ('CREATE EXTENSION', 'ALTER EXTENSION') THEN
         PERFORM set_config('quorate.quiet', quorate.wal_insert_lsn()::text, true); -- see quorate.ddl_start
     END IF;
     IF TG_EVENT = 'sql_drop' THEN

@@ -121,7 +121,7 @@ DECLARE
     short  CONSTANT text := format($short$IF (%1$s AND pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'read committed'
       AND %2$s) IS NOT TRUE THEN
         IF (%1$s AND %2$s
-          AND pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot())::pg_catalog.text::bigint
+          AND pg_catalog.pg_snapshot_xmax(quorate.own_snapshot())::pg_catalog.text::bigint
               OPERATOR(pg_catalog.>) pg_catalog.pg_sequence_last_value('quorate.opened_below'::pg_catalog.regclass)) IS NOT TRUE THEN
             %3$s
         END IF;
@@ -216,7 +216,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF EXISTS (SELECT FROM quorate.open o WHERE o.shard = quorate.shard() AND o.postmaster_start = pg_postmaster_start_time()) THEN
         PERFORM quorate.setval('quorate.tags_from', coalesce((SELECT (1e6 * extract(epoch FROM t.opened))::bigint FROM quorate.opening_time t WHERE t.shard = quorate.shard()), 0) + 1000);
-        PERFORM quorate.setval('quorate.opened_below', pg_snapshot_xmax(pg_current_snapshot())::text::bigint);
+        PERFORM quorate.setval('quorate.opened_below', pg_snapshot_xmax(quorate.own_snapshot())::text::bigint);
         PERFORM quorate.setval('quorate.opened', quorate.started());
     END IF;
 END $$;
@@ -522,6 +522,7 @@ BEGIN
     IF NOT FOUND THEN
         RAISE EXCEPTION USING ERRCODE = '55000', MESSAGE = 'the fence stays closed, because a trigger on quorate.open has dropped its row';
     END IF;
+    UPDATE quorate.leader_snapshot SET own = true; -- see quorate.follower_snapshot
     RETURN true;
 END $$;
 

@@ -582,7 +582,7 @@ BEGIN
     END IF;
 
     IF described IS NOT NULL AND tag <> 'CREATE INDEX' THEN -- the definition of an index does not come from the snapshot
-        PERFORM quorate.keep_footprint(tag, pg_current_snapshot(), array_remove(reads || described, NULL), '{}');
+        PERFORM quorate.keep_footprint(tag, quorate.own_snapshot(), array_remove(reads || described, NULL), '{}');
     END IF;
     IF tag = 'CREATE INDEX' AND coalesce(current_setting('quorate.began', true), '') = '' THEN
         -- A finished concurrent build is not refused: see was_overtaken.

@@ -274,7 +274,7 @@ BEGIN
                 RAISE SQLSTATE 'QR001'; -- gives the lock back
             EXCEPTION WHEN SQLSTATE 'QR001' THEN
             END;
-            behind := EXISTS (SELECT FROM quorate.sent_ahead s WHERE NOT pg_visible_in_snapshot(s.xid, pg_current_snapshot()));
+            behind := EXISTS (SELECT FROM quorate.sent_ahead s WHERE NOT pg_visible_in_snapshot(s.xid, quorate.own_snapshot()));
             IF NOT behind THEN
                 RETURN;
             ELSIF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
@@ -517,7 +517,7 @@ CREATE OR REPLACE VIEW quorate.globals_look AS
     SELECT s.mark IS DISTINCT FROM (SELECT g.mark FROM quorate.globals g)
            OR EXISTS (SELECT FROM quorate.sent_by_clients) OR EXISTS (SELECT FROM quorate.index_build) AND quorate.builds_ended() OR EXISTS (SELECT FROM quorate.given)
            OR EXISTS (SELECT FROM pg_catalog.pg_event_trigger e WHERE e.evtname ~ '^[!~]quorate' AND e.evtenabled <> 'A') AS changed,
-           pg_snapshot_xmin(pg_current_snapshot()) AS finished, pg_snapshot_xmax(pg_current_snapshot()) AS next -- read by released sidecars
+           pg_snapshot_xmin(quorate.own_snapshot()) AS finished, pg_snapshot_xmax(quorate.own_snapshot()) AS next -- read by released sidecars
       FROM quorate.standing s;
 
 -- The leader's sidecar calls announce_globals to compare the state: the function sends

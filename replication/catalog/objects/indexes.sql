@@ -24,7 +24,7 @@ BEGIN
             INSERT INTO quorate.index_build (xid) VALUES (pg_current_xact_id()) ON CONFLICT DO NOTHING;
         END IF;
         PERFORM set_config('quorate.index_build', pg_current_xact_id()::text, false), quorate.note_build();
-        PERFORM set_config('quorate.index_horizon', pg_snapshot_xmin(pg_current_snapshot())::text, false); -- see quorate.was_overtaken
+        PERFORM set_config('quorate.index_horizon', pg_snapshot_xmin(quorate.own_snapshot())::text, false); -- see quorate.was_overtaken
     END IF;
 END $$;
 
@@ -202,7 +202,7 @@ END $$;
 -- failed_build returns the oldest build that did not succeed.
 CREATE OR REPLACE FUNCTION quorate.failed_build() RETURNS xid8
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS
-$$ SELECT b.xid FROM quorate.index_build b WHERE b.xid < pg_snapshot_xmin(pg_current_snapshot()) ORDER BY b.xid LIMIT 1 $$;
+$$ SELECT b.xid FROM quorate.index_build b WHERE b.xid < pg_snapshot_xmin(quorate.own_snapshot()) ORDER BY b.xid LIMIT 1 $$;
 
 -- mended_indexes lists, with their definitions, the indexes that are valid and were
 -- written since the beginning of a build that did not succeed. Other regions already
@@ -235,7 +235,7 @@ BEGIN
         UPDATE quorate.index_build b SET sent = b.sent || ARRAY(SELECT m.index FROM quorate.mended_indexes() m)
          WHERE b.xid = failed AND EXISTS (SELECT FROM quorate.mended_indexes());
     ELSE
-        DELETE FROM quorate.index_build b WHERE b.xid < pg_snapshot_xmin(pg_current_snapshot());
+        DELETE FROM quorate.index_build b WHERE b.xid < pg_snapshot_xmin(quorate.own_snapshot());
     END IF;
 END $$;
 

@@ -23,7 +23,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     whole CONSTANT xid8 := (signer + ((replacer - signer + 2147483648) & 4294967295) - 2147483648)::text; -- with its epoch
 BEGIN
-    IF NOT pg_visible_in_snapshot(whole, pg_current_snapshot()) AND quorate.xact_status(whole) = 'committed' THEN
+    IF NOT pg_visible_in_snapshot(whole, quorate.own_snapshot()) AND quorate.xact_status(whole) = 'committed' THEN
         RAISE EXCEPTION USING ERRCODE = '40001', MESSAGE = 'could not serialize access due to a concurrent upgrade of Quorate',
             HINT = 'Run the transaction again.';
     END IF;

@@ -6,7 +6,7 @@
 CREATE OR REPLACE FUNCTION quorate.is_replaced(replacer xid) RETURNS boolean
 LANGUAGE plpgsql AS $$
 DECLARE
-    oldest CONSTANT bigint := pg_snapshot_xmin(pg_current_snapshot())::text;
+    oldest CONSTANT bigint := pg_snapshot_xmin(quorate.own_snapshot())::text;
     later  CONSTANT bigint := (replacer::text::bigint - oldest) & 4294967295;
 BEGIN
     IF replacer = '0' OR later >= 2147483648 THEN

@@ -6,3 +6,4 @@ CREATE OR REPLACE FUNCTION quorate.own_progress(boolean) RETURNS pg_lsn LANGUAGE
 CREATE OR REPLACE FUNCTION quorate.setval(regclass, bigint, boolean DEFAULT true) RETURNS bigint LANGUAGE sql AS 'SELECT pg_catalog.setval($1, $2, $3)';
 CREATE OR REPLACE FUNCTION quorate.xact_status(xid8) RETURNS text LANGUAGE sql AS 'SELECT pg_catalog.pg_xact_status($1)';
 CREATE OR REPLACE FUNCTION quorate.wal_insert_lsn() RETURNS pg_lsn LANGUAGE sql AS 'SELECT pg_catalog.pg_current_wal_insert_lsn()';
+CREATE OR REPLACE FUNCTION quorate.own_snapshot() RETURNS pg_snapshot LANGUAGE sql STABLE PARALLEL SAFE AS 'SELECT pg_catalog.pg_current_snapshot()';

@@ -10,7 +10,7 @@ CREATE OR REPLACE FUNCTION quorate.drop_orphans() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET quorate.bookkeeping = on SET session_replication_role = replica AS $$
 DECLARE
     room     CONSTANT bigint := current_setting('max_locks_per_transaction')::bigint * current_setting('max_connections')::bigint / 2;
-    horizon  xid := pg_snapshot_xmin(pg_current_snapshot())::xid;
+    horizon  xid := pg_snapshot_xmin(quorate.own_snapshot())::xid;
     eldest   timestamptz;
     silenced jsonb;
     item     record;

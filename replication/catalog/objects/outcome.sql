@@ -14,7 +14,7 @@ CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.recovered_below OWNED BY quorate.
 CREATE OR REPLACE FUNCTION quorate.note_reached(slot bigint) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    next_id CONSTANT bigint := pg_snapshot_xmax(pg_current_snapshot())::text::bigint;
+    next_id CONSTANT bigint := pg_snapshot_xmax(quorate.own_snapshot())::text::bigint;
 BEGIN
     IF coalesce(pg_sequence_last_value('quorate.recovered_below') > next_id, true) THEN
         PERFORM quorate.setval('quorate.recovered_below', next_id);

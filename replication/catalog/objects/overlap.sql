@@ -23,7 +23,7 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.admit_claim() RETURNS trigger
 LANGUAGE plpgsql AS $$ BEGIN RETURN CASE WHEN pg_catalog.pg_trigger_depth() OPERATOR(pg_catalog.>) 1 THEN NEW END; END $$;
 SELECT quorate.guard_by('quorate.claim', 'quorate.admit_claim()');
-DELETE FROM quorate.claim c WHERE lower(c.writers) >= pg_snapshot_xmax(pg_current_snapshot())::text::bigint;
+DELETE FROM quorate.claim c WHERE lower(c.writers) >= pg_snapshot_xmax(quorate.own_snapshot())::text::bigint;
 
 CREATE OR REPLACE FUNCTION quorate.keeps_snapshot() RETURNS boolean
 LANGUAGE sql STABLE AS $$ SELECT pg_catalog.current_setting('transaction_isolation') IN ('repeatable read', 'serializable') $$;
@@ -33,7 +33,7 @@ LANGUAGE sql STABLE AS $$ SELECT pg_catalog.current_setting('transaction_isolati
 CREATE OR REPLACE FUNCTION quorate.catalog_snapshot() RETURNS pg_snapshot
 LANGUAGE plpgsql AS $$
 DECLARE
-    snapshot CONSTANT pg_snapshot := pg_current_snapshot();
+    snapshot CONSTANT pg_snapshot := quorate.own_snapshot();
     first    bigint;
     bound    bigint;
 BEGIN
@@ -94,7 +94,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     own    CONSTANT xid8 := pg_current_xact_id();
     here   CONSTANT oid := (SELECT d.oid FROM pg_database d WHERE d.datname = current_database());
-    oldest integer := age(pg_snapshot_xmin(pg_current_snapshot())::xid);
+    oldest integer := age(pg_snapshot_xmin(quorate.own_snapshot())::xid);
 BEGIN
     oldest := greatest(oldest, (SELECT max(age(a.backend_xmin)) FROM pg_stat_get_activity(NULL) a WHERE a.datid = here));
     oldest := greatest(oldest, (SELECT max(age(l.objid::text::xid)) FROM pg_lock_status() l
@@ -162,7 +162,7 @@ BEGIN
         read := quorate.hashed(ARRAY(SELECT DISTINCT unnest(c.reads) FROM unnest(commands) c));
         written := quorate.hashed(ARRAY(SELECT DISTINCT unnest(c.writes) FROM unnest(commands) c));
     END IF;
-    others := CASE WHEN quorate.keeps_snapshot() THEN missed ELSE quorate.unseen(pg_current_snapshot(), own) END;
+    others := CASE WHEN quorate.keeps_snapshot() THEN missed ELSE quorate.unseen(quorate.own_snapshot(), own) END;
 
     -- The reader's claim meets the writers that are committing now. Later writers wait for it, although it is deleted at once.
     -- If the transaction keeps its snapshot, the claim meets all writers since its first command, and the server itself raises 40001.

@@ -185,7 +185,7 @@ CREATE OR REPLACE FUNCTION quorate.forget_freed() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     noted   CONSTANT text := nullif(current_setting('quorate.freed_before', true), '');
-    seen    CONSTANT pg_snapshot := coalesce(split_part(noted, ' ', 1)::pg_snapshot, pg_current_snapshot());
+    seen    CONSTANT pg_snapshot := coalesce(split_part(noted, ' ', 1)::pg_snapshot, quorate.own_snapshot());
     horizon bigint := split_part(noted, ' ', 2);
 BEGIN
     IF (SELECT min(f.at) FROM quorate.freed_name f) IS NULL THEN
@@ -193,7 +193,7 @@ BEGIN
     ELSIF horizon IS NULL THEN
         SELECT pg_snapshot_xmax(seen)::text::bigint + greatest(0, 1 + max(age(pg_snapshot_xmax(seen)::xid) - age(l.transactionid))) INTO horizon FROM pg_lock_status() l;
     END IF;
-    IF pg_snapshot_xmin(pg_current_snapshot())::text::bigint < horizon THEN
+    IF pg_snapshot_xmin(quorate.own_snapshot())::text::bigint < horizon THEN
         PERFORM set_config('quorate.freed_before', concat(seen, ' ', horizon), false);
         DELETE FROM quorate.freed_name f WHERE f.ctid = ANY (ARRAY(
             SELECT o.ctid FROM quorate.freed_name o WHERE o.at < now() - interval '1 day' LIMIT 1000 FOR UPDATE SKIP LOCKED));

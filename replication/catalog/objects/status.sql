@@ -27,7 +27,7 @@ CREATE OR REPLACE FUNCTION quorate.whole_id(id xid) RETURNS bigint
 LANGUAGE plpgsql STABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     short CONSTANT bigint := id::text::bigint;
-    next  CONSTANT bigint := pg_snapshot_xmax(pg_current_snapshot())::text::bigint;
+    next  CONSTANT bigint := pg_snapshot_xmax(quorate.own_snapshot())::text::bigint;
 BEGIN
     RETURN CASE WHEN short < 3 THEN short ELSE next + ((short - next + 2147483648) & 4294967295) - 2147483648 END;
 END $$;

@@ -73,13 +73,13 @@ func (s *Service) awaitVisible(ctx context.Context, log *shard.Shard, through pa
 	if after >= through {
 		return nil
 	}
-	xmin, err := queryValue[uint64](ctx, s, "SELECT pg_snapshot_xmin(pg_current_snapshot())::text::bigint")
+	xmin, err := queryValue[uint64](ctx, s, "SELECT pg_snapshot_xmin(quorate.own_snapshot())::text::bigint")
 	if err != nil {
 		return err
 	}
 	for xids, wait := log.OwnTransactions(after, through, xmin), learnPause; len(xids) > 0; wait = min(2*wait, movePause) {
 		xids, err = queryValue[[]uint64](ctx, s, `SELECT array_agg(x) FROM unnest($1::bigint[]) x
-			WHERE NOT pg_visible_in_snapshot(x::text::xid8, (SELECT pg_current_snapshot()))`, xids)
+			WHERE NOT pg_visible_in_snapshot(x::text::xid8, (SELECT quorate.own_snapshot()))`, xids)
 		if err != nil {
 			return err
 		}

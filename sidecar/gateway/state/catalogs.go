@@ -23,6 +23,10 @@ const writable = `oid >= 16384 AND relkind IN ('r', 'p', 'v', 'f')`
 // hasTriggers is true if the database has a trigger that belongs neither to a foreign key nor to Quorate's fence.
 const hasTriggers = `EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE NOT tgisinternal)`
 
+// viewsDigest changes with the name or the definition of any view.
+const viewsDigest = `(SELECT pg_catalog.sum(pg_catalog.hashtextextended(pg_catalog.concat(w.oid, ' ', w.xmin, ' ', w.ev_class::pg_catalog.regclass), 0))
+	FROM pg_catalog.pg_rewrite w WHERE w.oid >= 16384)`
+
 // RoutinesDigest changes with any of the application's routines and views, with any trigger that calls one and the name of its
 // table, with hasRules, and with standby.Digest. It finds the triggers through their routines, because pg_trigger has a row for every table.
 const RoutinesDigest = `SELECT pg_catalog.concat(pg_catalog.count(*), ' ', pg_catalog.sum(pg_catalog.hashtextextended(o, 0)), ` + hasRules + `, ` + viewsDigest + `, ' ', ` + standby.Digest + `)
@@ -110,7 +114,7 @@ const tableRows = `
 			UNION SELECT p.written, pg_catalog.concat('` + tablePrefix + `', p.reached) FROM fires f JOIN passes p ON p.reached = f.written)
 		TABLE fires) f JOIN pg_catalog.pg_class c ON c.oid = f.written`
 
-var askRoutines = `SELECT 'digest', '', '', '', ` + encoding + routineRows + tableRows + snapshotRows + standby.Rows + `
+var askRoutines = `SELECT 'digest', '', '', '', ` + encoding + routineRows + tableRows + standby.Rows + `
 	UNION ALL SELECT 'rules', '', '', '', '' WHERE ` + hasRules
 
 // askObjects adds the bodies of standard SQL, one object that uses each routine and is neither a routine nor a trigger,

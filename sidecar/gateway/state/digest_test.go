@@ -16,7 +16,7 @@ func TestRoutinesDigest(t *testing.T) {
 	}{
 		{"CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'", true},
 		{"CREATE TABLE t (id int PRIMARY KEY, parent int REFERENCES t)", false},
-		{"CREATE VIEW v AS TABLE t", true}, // it may read the snapshot
+		{"CREATE VIEW v AS TABLE t", true}, // it may read an unlogged table
 		{"CREATE TRIGGER stamp BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION stamp()", true},
 		{"ALTER TABLE t RENAME TO u", true},
 		{"ALTER TABLE u DISABLE TRIGGER stamp", true},

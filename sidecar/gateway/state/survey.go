@@ -33,8 +33,7 @@ type Survey struct {
 	written      []string // see WrittenChangers
 	seesProtocol bool     // see SeesProtocol
 
-	snapshotReaders tracker.SnapshotReaders
-	hazards         standby.Hazards
+	hazards standby.Hazards
 }
 
 // objects are those that may do something.
@@ -80,7 +79,7 @@ func takeSurvey(ask Asker, statement string) (*Survey, error) {
 	if s.names, err = asSpelled(ask, CustomNames(s.names)); err != nil {
 		return nil, err
 	}
-	s.snapshotReaders, s.hazards = f.snapshots.readers(g.names), hazards.Hazards()
+	s.hazards = hazards.Hazards()
 	g.addCallers(&s.changers, f.changers, true)
 	s.written = slices.Clone(s.changers.routines)
 	// Most functions in C that other objects depend on belong to types and indexes, so only a name counts.
@@ -116,9 +115,8 @@ func asSpelled(ask Asker, names []string) ([]string, error) {
 
 // findings are the rows of a survey so far. The lists have the numbers of the routines that do something themselves.
 type findings struct {
-	survey    Survey
-	routines  *callGraph
-	snapshots snapshotUses
+	survey   Survey
+	routines *callGraph
 
 	changers, compiled, weakeners, setters, localSetters, listeners, firedListeners, levelSetters, lockers, linkers []string
 }
@@ -145,8 +143,6 @@ func (f *findings) take(kind, oid, name, text, detail string) {
 		}
 	case "depends", "table":
 		f.routines.dependents[detail] = append(f.routines.dependents[detail], oid)
-	case "refers":
-		f.snapshots.takeReference(oid, detail)
 	case "used":
 		f.routines.users[oid] = text
 	case "expression":
@@ -156,7 +152,6 @@ func (f *findings) take(kind, oid, name, text, detail string) {
 
 func (f *findings) takeRoutine(oid, language, body string) {
 	f.routines.read(oid, language, body)
-	f.snapshots.takeBody(oid, language, body)
 	e := sqltext.Routine(language, body)
 	f.survey.names = append(f.survey.names, e.Names...)
 	weakens := namesWeakening(body)

@@ -126,8 +126,8 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 	case terminate:
 		t.up.gone = true
 	}
-	if t.snapshots.readers != nil {
-		t.snapshots.sent(kind, body, cut, t.options.Watched)
+	if t.statements.screen != nil {
+		t.statements.sent(kind, body, t.options.Watched)
 	}
 	var rollback bool
 	var does effects
@@ -142,7 +142,7 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 	if statement := t.descriptions.about(kind, body); t.requests.sent != before {
 		r := t.requests.last()
 		r.statement, r.rollback, r.effects = statement, rollback, does
-		if t.snapshots.screen != nil {
+		if t.statements.screen != nil {
 			t.screen(kind, body)
 		}
 	}
@@ -176,7 +176,7 @@ func (t *Tracker) statement(body []byte, cut bool, name []byte) {
 		t.altered(text)
 	}
 	t.watch.statement(&watched, names, name)
-	t.snapshots.words = watched
+	t.statements.words = watched
 	t.listening(&words, name)
 }
 

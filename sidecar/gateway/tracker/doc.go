@@ -17,7 +17,6 @@
 //     or a second attempt needs the log to have none of the open requests (loss.go). A lost transaction
 //     goes on only in a failed block (doom.go), and not if it may have held an advisory lock (stakes.go).
 //   - An answer from the log is given only for the one transaction of the only open request (result.go).
-//   - A request that asks for the current snapshot is known before the server gets its last byte (snapshots.go).
 //   - A statement that the gateway refuses does not run, and fails its request in the server too (screen.go).
 //
 // Lost is said only of a server that is gone, and of the transaction or the answer that has gone with it.

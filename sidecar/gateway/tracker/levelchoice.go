@@ -79,6 +79,6 @@ func (c *levelChoice) heard(kind byte, body []byte, due bool) {
 
 // ChoseLevel reports whether a statement of the session has chosen the level local, and that choice is in force.
 func (t *Tracker) ChoseLevel() bool {
-	c := &t.snapshots.choice
+	c := &t.statements.choice
 	return c.session || c.pending != keepsChoice && !t.Due()
 }

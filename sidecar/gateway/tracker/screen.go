@@ -31,12 +31,14 @@ type screening struct {
 	replaces int    // the size of that message if it is a Query; 0: it is a Bind
 }
 
-// UseScreen follows WatchSnapshots, which keeps the list of prepared statements.
-func (t *Tracker) UseScreen(screen Screen) { t.snapshots.screen = screen }
+// UseScreen makes Refuse and ChoseLevel work.
+func (t *Tracker) UseScreen(screen Screen) {
+	t.statements = knownStatements{screen: screen, prepared: map[sqltext.Name]preparedUse{}}
+}
 
 // referencesIn returns those of the last statement that may matter. lasts says that it may be kept for long.
-func (s *snapshots) referencesIn(text []byte, lasts bool) []sqltext.Reference {
-	if s.screen == nil || !lasts && !s.words.screened && s.screen.OnlyWords() {
+func (s *knownStatements) referencesIn(text []byte, lasts bool) []sqltext.Reference {
+	if !lasts && !s.words.screened && s.screen.OnlyWords() {
 		return nil
 	}
 	all := sqltext.References(string(text))
@@ -50,7 +52,7 @@ func (s *snapshots) referencesIn(text []byte, lasts bool) []sqltext.Reference {
 
 // screen takes a whole message of the client that the server will answer.
 func (t *Tracker) screen(kind byte, body []byte) {
-	s := &t.snapshots
+	s := &t.statements
 	first, rest, _ := bytes.Cut(body, []byte{0})
 	var references []sqltext.Reference
 	switch kind {

@@ -97,7 +97,7 @@ func (t *Tracker) Received(b []byte) (pass, rest []byte, e Event) {
 		if t.doom.active && !drop && whole {
 			instead = t.doom.reword(t.requests.head(), message[:size])
 		}
-		if t.snapshots.screen != nil && !drop && whole {
+		if t.statements.screen != nil && !drop && whole {
 			instead = t.screened(message[:size])
 		}
 		if !drop {
@@ -179,7 +179,7 @@ func (t *Tracker) answer(kind byte, body []byte, whole bool) {
 		t.id, t.unmuted, t.loss.running = "", false, false
 	}
 	t.commits.heard(kind, body, t.Due())
-	t.snapshots.choice.heard(kind, body, t.Due())
+	t.statements.choice.heard(kind, body, t.Due())
 	switch kind {
 	case readyForQuery:
 		t.status, out.struck = body[0], false

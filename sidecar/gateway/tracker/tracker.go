@@ -110,7 +110,7 @@ type Tracker struct {
 	types        lookUps
 	turn         turn
 	watch        watch
-	snapshots    snapshots
+	statements   knownStatements
 	screening    screening
 
 	withdrawn withdrawn

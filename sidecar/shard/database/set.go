@@ -79,6 +79,8 @@ type Config struct {
 	Refused   func(d *Database, xid uint64)
 	Replay    func(*Database) replay.Config
 	Streaming func(*Database) streaming.Config
+	// WantsSnapshot is capture.Config's, for each database.
+	WantsSnapshot func(entry.Database)
 	// Serve does the periodic work in a database until ctx ends. An error ends the connection.
 	Serve func(ctx context.Context, d *Database) error
 }

@@ -74,6 +74,7 @@ func (st *Streams) open(ctx context.Context, d *Database, lane *capture.Lane) er
 	cfg := st.cfg
 	cfg.ConnString, cfg.ReplicationSlot, cfg.Logger = d.Server.DSN, d.SlotName(), d.Log
 	cfg.Handler, cfg.Session, cfg.Authentic, cfg.SameServer = lane, d.keeper.Session, d.authentic, d.reopener.Check
+	cfg.WantsSnapshot = func() { st.set.cfg.WantsSnapshot(d.ID) }
 	if !d.IsFirst() {
 		cfg.ApplicationName, cfg.OneLog, cfg.Torn, cfg.AppliedApart = d.Server.StreamName(), nil, nil, nil
 	}

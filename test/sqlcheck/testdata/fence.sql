@@ -154,7 +154,7 @@ BEGIN
     IF (TG_ARGV IS NULL AND TG_OP OPERATOR(pg_catalog.<>) 'TRUNCATE' AND pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.=) 'read committed'
       AND pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started()) IS NOT TRUE THEN
         IF (TG_ARGV IS NULL AND TG_OP OPERATOR(pg_catalog.<>) 'TRUNCATE' AND pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started()
-          AND pg_catalog.pg_snapshot_xmax(pg_catalog.pg_current_snapshot())::pg_catalog.text::bigint
+          AND pg_catalog.pg_snapshot_xmax(quorate.own_snapshot())::pg_catalog.text::bigint
               OPERATOR(pg_catalog.>) pg_catalog.pg_sequence_last_value('quorate.opened_below'::pg_catalog.regclass)) IS NOT TRUE THEN
             IF TG_ARGV IS NULL AND TG_OP OPERATOR(pg_catalog.<>) 'TRUNCATE' AND pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.=) 'quorate_passed' THEN
                 RETURN NEW;

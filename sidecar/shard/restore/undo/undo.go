@@ -143,7 +143,7 @@ func (tx *transaction) checkDatabase(named string) error {
 }
 
 // harmless are the prefixes of Quorate's messages that leave nothing to undo.
-var harmless = []string{entry.AnalyzePrefix, entry.BuildsPrefix, entry.GeneratedPrefix, entry.GuessPrefix, entry.SequencePrefix, entry.SessionPrefix, entry.TruncatedPrefix, entry.PublishedPrefix, entry.VerifyPrefix, entry.TracePrefix}
+var harmless = []string{entry.AnalyzePrefix, entry.BuildsPrefix, entry.GeneratedPrefix, entry.GuessPrefix, entry.SequencePrefix, entry.SessionPrefix, entry.SnapshotPrefix, entry.TruncatedPrefix, entry.PublishedPrefix, entry.VerifyPrefix, entry.TracePrefix}
 
 // add notes a change, or says why it cannot be undone.
 func (tx *transaction) add(c *entry.Change) error {
