@@ -121,6 +121,7 @@ func TestStateOfAHistory(t *testing.T) {
 		{"idle", func(int) sample { return sample{} }, State{}},
 		{"busy", func(int) sample { return sample{Counters: busy} }, State{Rate: 250_000}},
 		{"a burst is not a full link", func(age int) sample { return sample{Counters: busy, full: age < 5} }, State{Rate: 250_000}},
+		{"paced messages are not a full link", func(int) sample { return sample{Counters: busy, waited: true} }, State{Rate: 250_000}},
 		{"full", func(age int) sample { return sample{Counters: busy, full: age < 10} }, State{Rate: 250_000, Full: true}},
 		{"the transfer has just ended", func(age int) sample {
 			if age < 4 {
@@ -131,7 +132,7 @@ func TestStateOfAHistory(t *testing.T) {
 		{"lossy", func(int) sample { return sample{Counters: lossy} }, State{Rate: 250_000, Loss: 0.05}},
 		{"a burst overflows the queue", func(age int) sample {
 			if age%10 < 3 {
-				return sample{Counters: lossy, full: age%10 > 0}
+				return sample{Counters: lossy, waited: age%10 > 0}
 			}
 			return sample{Counters: busy}
 		}, State{Rate: 250_000}},

@@ -3,6 +3,7 @@ package link
 import (
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -34,6 +35,8 @@ type restartingConn struct {
 
 	mu       sync.Mutex
 	schedule restartSchedule
+
+	drained atomic.Bool // a writer has found no bytes waiting; a sample resets it
 }
 
 func restarting(tcp *net.TCPConn) *restartingConn {
@@ -43,11 +46,19 @@ func restarting(tcp *net.TCPConn) *restartingConn {
 // Write implements net.Conn.
 func (c *restartingConn) Write(b []byte) (int, error) {
 	c.mu.Lock()
-	if c.schedule.isDue(time.Now(), func() *unix.TCPInfo { return infoOf(c.TCPConn) }) {
+	if c.schedule.isDue(time.Now(), c.look) {
 		control(c.TCPConn, restartBBR)
 	}
 	c.mu.Unlock()
 	return c.TCPConn.Write(b)
+}
+
+func (c *restartingConn) look() *unix.TCPInfo {
+	info := infoOf(c.TCPConn)
+	if info != nil && info.Notsent_bytes == 0 {
+		c.drained.Store(true)
+	}
+	return info
 }
 
 // restartSchedule decides when BBR is restarted.

@@ -56,7 +56,8 @@ type sample struct {
 	Counters
 	needless     uint64 // retransmissions that prove no loss
 	choked       int    // young connections that ended with a large packet unacknowledged
-	full         bool
+	waited       bool   // bytes were waiting for the link at its end
+	full         bool   // and whenever a writer looked
 	entriesWait  bool
 	entriesBytes uint64
 }
@@ -94,7 +95,7 @@ func (h history) last(n int) history { return h[max(0, len(h)-n):] }
 // loss returns the share of lost segments. TCP finds a link's rate by overflowing its queue, so the losses around a burst
 // are no fault of the link. They count only if the link stays full.
 func (h history) loss(staysFull bool) float64 {
-	burst := func(x sample) bool { return x.full && x.Segments >= burstSegments }
+	burst := func(x sample) bool { return x.waited && x.Segments >= burstSegments }
 	var segments, retransmitted, needless uint64
 	for i, x := range h {
 		if staysFull || i > 0 && !slices.ContainsFunc(h[i-1:min(i+2, len(h))], burst) { // the oldest may be the end of one

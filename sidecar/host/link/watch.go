@@ -104,7 +104,10 @@ func (c *conn) count() *unix.TCPInfo {
 		l.now.needless += more.Retransmitted
 	}
 	waiting := info.Notsent_bytes > 0 && more.SentBytes > 0
-	l.now.full = l.now.full || waiting && info.Rwnd_limited == c.refused
+	if drained := c.drained.Swap(false); waiting && info.Rwnd_limited == c.refused {
+		// BBR spreads each large message over time, so bytes often wait at one moment although the link keeps up.
+		l.now.waited, l.now.full = true, l.now.full || !drained
+	}
 	c.refused = info.Rwnd_limited
 	if c.use.Entries {
 		l.now.entriesWait = l.now.entriesWait || waiting
