@@ -49,8 +49,13 @@ func (r *Region) noteHoldup(h capture.Holdup) {
 func (r *Region) Entry(ctx context.Context, p entry.Payload) error {
 	r.mu.Lock()
 	s, term, times := r.shards.OfGroup(r.ledger.Capturing.Of.Group), r.ledger.Capturing.Term, r.receiving
-	begin, page := r.ledger.Capturing.LSN, r.carried.walPage
+	begin, page, marksFirst := r.ledger.Capturing.LSN, r.carried.walPage, r.mayPassMarks(&p)
 	r.mu.Unlock()
+	if marksFirst { // the commits before it need not wait
+		if err := s.Propose(ctx); err != nil {
+			return err
+		}
+	}
 	if p.Header.Tag != 0 {
 		if r.result != nil {
 			p.Result = r.result(p.Header.Tag, p.Header.Xid)
@@ -67,6 +72,15 @@ func (r *Region) Entry(ctx context.Context, p entry.Payload) error {
 	if err := s.Gather(ctx, term, p, st); err != nil {
 		return err
 	}
+	r.noteEntry(s, &p, st)
+	if marksFirst {
+		r.awaitMarksProposed(ctx, s, term, p.Header.Database)
+	}
+	return nil
+}
+
+// noteEntry adds a payload that was gathered to the ledger. A commit comes with its stamps.
+func (r *Region) noteEntry(s *shard.Shard, p *entry.Payload, st *shard.Stamps) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	commands := p.MayHaveCommands()
@@ -81,7 +95,6 @@ func (r *Region) Entry(ctx context.Context, p entry.Payload) error {
 		})
 		r.mu.Notify()
 	}
-	return nil
 }
 
 // Digest implements capture.Handler. It receives a commit that is not proposed, because

@@ -254,6 +254,7 @@ func (m *marker) mark(ctx context.Context, r *round) error {
 		} else if err != nil {
 			return fmt.Errorf("propose sequence marks: %w", err)
 		}
+		mu.Update(func() { m.coverage().Marked = r.upTo })
 		var covered bool
 		err := mu.Await(ctx, func() bool {
 			covered = m.directory().Marks.Tracker == sc.Tracker && sc.Tracker.Covered(sample)

@@ -147,6 +147,12 @@ var mutantsOfKeptSessions = []mutant{
 		tests:   []string{"test/cluster TestSnapshotsInFollowers"},
 	},
 	{
+		name:   "a large commit goes before its marks",
+		breaks: "the next leader repeats sequence values that a transaction has stored outside their column",
+		edits:  []edit{{"sidecar/region/marksfirst.go", "return p.Type.IsCommit() &&", "return !ON && p.Type.IsCommit() &&"}},
+		tests:  []string{"test/cluster TestMarksPrecedeLargeCommits"},
+	},
+	{
 		name:   "replay notes no commits",
 		breaks: "a follower's snapshot lacks transactions whose rows are there",
 		edits:  []edit{{"replication/replay/snapshots.go", "if s.unasked || !s.notesMoves {", "if ON || s.unasked || !s.notesMoves {"}},

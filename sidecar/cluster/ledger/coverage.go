@@ -12,6 +12,7 @@ import (
 type Coverage struct {
 	Needed  bool     // there are, or may be, sequences to cover
 	Covered uint64   // arrivals up to here need no further sample
+	Marked  uint64   // the marks for arrivals up to here were proposed, and may not be chosen yet
 	Wanted  uint64   // arrivals up to here must be covered even if nothing waits for them
 	DDL     []uint64 // captured commits with DDL that may not be visible yet: about one per session at most
 }
@@ -74,6 +75,18 @@ func (l *Ledger[N]) Sampled(arrival uint64, databases ...entry.Database) bool {
 		c := l.coverages[db]
 		return c != nil && c.Covered < arrival
 	})
+}
+
+// CoverLast asks for a sample of a database's sequences that covers the last arrival.
+func (l *Ledger[N]) CoverLast(db entry.Database) {
+	c := l.Coverage(db)
+	c.Needed, c.Wanted = true, max(c.Wanted, l.Arrivals)
+}
+
+// Marked reports whether all marks that an arrival needs in a database have been proposed.
+func (l *Ledger[N]) Marked(arrival uint64, db entry.Database) bool {
+	c := l.coverages[db]
+	return c == nil || !c.Needed || max(c.Covered, c.Marked) >= arrival
 }
 
 // SampleDue reports whether something waits for a sample of a database's sequences.
