@@ -13,6 +13,7 @@ func TestForeignWritesRunOnce(t *testing.T) {
 	t.Parallel()
 	s := startKept(t)
 	port := s.servers["r2"].Port
+	byProgram := fmt.Sprintf(`COPY (SELECT 1) TO PROGRAM 'psql -Xq -h 127.0.0.1 -p %d -U postgres -c "COPY payments FROM STDIN" app'`, port)
 	bank := postgrestest.Connect(t, s.servers["r2"], "app")
 	postgrestest.Exec(t, bank, "CREATE TABLE payments (n int)")
 	postgrestest.Exec(t, s.admin, fmt.Sprintf(`ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO client;
@@ -26,7 +27,14 @@ func TestForeignWritesRunOnce(t *testing.T) {
 		CREATE TRIGGER pay AFTER INSERT ON orders EXECUTE FUNCTION pay();
 		CREATE FUNCTION link() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$BEGIN
 			PERFORM dblink_exec('host=127.0.0.1 port=%[1]d dbname=app user=postgres', 'INSERT INTO payments VALUES (1)'); RETURN NULL; END$$;
-		CREATE TRIGGER link AFTER INSERT ON linked EXECUTE FUNCTION link()`, port))
+		CREATE TRIGGER link AFTER INSERT ON linked EXECUTE FUNCTION link();
+		GRANT pg_execute_server_program TO client;
+		CREATE FUNCTION copy_out() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN %[2]s; RETURN NULL; END$$;
+		CREATE TABLE copied (n int); CREATE TRIGGER copy_out AFTER INSERT ON copied EXECUTE FUNCTION copy_out();
+		CREATE FUNCTION in_c(text, text) RETURNS text LANGUAGE c AS '$libdir/dblink', 'dblink_exec';
+		CREATE FUNCTION call_c() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER AS $$BEGIN
+			PERFORM in_c('host=127.0.0.1 port=%[1]d dbname=app user=postgres', 'INSERT INTO payments VALUES (1)'); RETURN NULL; END$$;
+		CREATE TABLE compiled (n int); CREATE TRIGGER call_c AFTER INSERT ON compiled EXECUTE FUNCTION call_c()`, port, byProgram))
 	for _, c := range []struct {
 		before   []string
 		request  string
@@ -36,6 +44,9 @@ func TestForeignWritesRunOnce(t *testing.T) {
 		{nil, "INSERT INTO parted VALUES (1)", "1"},
 		{nil, "INSERT INTO orders VALUES (1)", "1"},
 		{nil, "INSERT INTO linked VALUES (1)", "1"},
+		{nil, "INSERT INTO copied VALUES (1)", "1"},
+		{nil, "INSERT INTO compiled VALUES (1)", "1"},
+		{nil, byProgram, "1"},
 		{nil, "BEGIN; INSERT INTO orders VALUES (1); COMMIT", "1"},
 		{[]string{"BEGIN", "INSERT INTO orders VALUES (1)"}, "COMMIT", "1"},
 		{nil, "INSERT INTO plain SELECT count(*) FROM payments", "0"},

@@ -71,7 +71,11 @@ func (r *recovery) endForState(survey *state.Survey) (answer []byte, loses bool,
 		former = cmp.Or(former, last.ChangersBefore(survey).Changer(calls))
 	}
 	// To send the request again would repeat that write, and so would a client that is told of a failure.
-	if writer := survey.ForeignWriter(calls); writer != "" && r.plan.Attempted {
+	writer := survey.ForeignWriter(calls)
+	if s.track.Usage().RunsProgram {
+		writer = "a program of COPY"
+	}
+	if writer != "" && r.plan.Attempted {
 		return nil, false, &unkeptError{reason: writer + " may have changed another server, which commits by itself", replaced: true}
 	}
 	reason := r.stateObstacle()

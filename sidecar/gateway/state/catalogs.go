@@ -52,9 +52,9 @@ const surveyDigest = `SELECT pg_catalog.concat(pg_catalog.current_database(), ' 
 		UNION ALL SELECT setrole, xmin FROM pg_catalog.pg_db_role_setting) o (oid, version)`
 
 // statelessExtensions have volatile functions in C, none of which leaves anything in a session that a later
-// statement relies on.
+// statement relies on, or has an effect outside the database.
 const statelessExtensions = `'pgcrypto', 'uuid-ossp', 'pg_stat_statements', 'pgstattuple', 'pg_buffercache', 'pg_prewarm', 'pg_visibility',
-	'pg_freespacemap', 'amcheck', 'pageinspect', 'hstore', 'intarray', 'citext', 'ltree', 'vector'`
+	'pg_freespacemap', 'amcheck', 'pageinspect', 'hstore', 'intarray', 'citext', 'ltree', 'vector', 'moddatetime', 'insert_username', 'autoinc', 'refint'`
 
 const encoding = `pg_catalog.current_setting('server_encoding')`
 

@@ -28,7 +28,7 @@ type Survey struct {
 	firedListeners objects // those that have such a command, with the tables whose triggers run them
 	lockers        objects // may take an advisory lock for the transaction
 	levelSetters   objects // may change routing.ReadSetting
-	foreign        objects // may write to a foreign table, or use dblink
+	foreign        objects // may have an effect outside the database: by a foreign table, dblink, a program, or a trigger in C
 
 	written      []string // see WrittenChangers
 	seesProtocol bool     // see SeesProtocol
@@ -90,6 +90,8 @@ func takeSurvey(ask Asker, statement string) (*Survey, error) {
 	g.addCallers(&s.listeners, f.listeners, false)
 	g.addCallers(&s.firedListeners, f.firedListeners, true)
 	g.addCallers(&s.levelSetters, f.levelSetters, false)
+	g.addCallers(&s.foreign, f.compiled, true)
+	s.foreign.unasked = nil // of the objects that run a function in C, only triggers count
 	g.addCallers(&s.foreign, append(f.linkers, g.dependents[foreignServer]...), true)
 	g.addCallers(&s.lockers, f.lockers, false) // a client relies on no lock that it has not asked for
 	return new(*s), nil                        // without the rest of the findings
@@ -170,6 +172,7 @@ func (f *findings) takeRoutine(oid, language, body string) {
 	// Triggers that notify often have the word in a comment, and each write to their tables would cost a question.
 	note(&f.firedListeners, listens && slices.Contains(sqltext.RoutineReferences(language, body), sqltext.Reference{Kind: sqltext.Listens}))
 	text := []byte(body)
+	note(&f.linkers, sqltext.MayRunProgram(text))
 	note(&f.lockers, sqltext.Mentions(text, "_advisory_xact_"))
 	f.survey.seesProtocol = f.survey.seesProtocol || sqltext.Mentions(text, "statement_timestamp") || sqltext.Mentions(text, "current_query")
 }

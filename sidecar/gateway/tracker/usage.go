@@ -39,6 +39,8 @@ type Usage struct {
 	Calls sqltext.Calls
 	// NamesListen says that a statement has had the word LISTEN.
 	NamesListen bool
+	// RunsProgram says that a statement may have had COPY run a program.
+	RunsProgram bool
 
 	setters          setters
 	mayChangeWatched bool
@@ -90,6 +92,8 @@ func (u *Usage) statement(text []byte, cut bool, name []byte, watched string, li
 			alters = true
 		case "prepare":
 			prepares = true
+		case "program":
+			u.RunsProgram = u.RunsProgram || sqltext.MayRunProgram(text)
 		case "listen":
 			u.NamesListen = true
 		case "timezone", "zone", "datestyle", "intervalstyle", "standard_conforming_strings", "client_encoding", "names":
