@@ -77,8 +77,8 @@ func (c *levelChoice) heard(kind byte, body []byte, due bool) {
 	}
 }
 
-// ChoseLevel reports whether a statement of the session has chosen the level local, and that choice is in force.
+// ChoseLevel reports whether a statement of the session has chosen the level local, and has not failed or been undone.
 func (t *Tracker) ChoseLevel() bool {
 	c := &t.statements.choice
-	return c.session || c.pending != keepsChoice && !t.Due()
+	return c.session || c.pending != keepsChoice
 }
