@@ -10,6 +10,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
+	"quorate/replication/catalog/catalogtest"
 	"quorate/replication/entry"
 )
 
@@ -69,7 +70,7 @@ func decodeAll(t *testing.T, conn *pgx.Conn) (lines []string) {
 func TestMessagesOfApplications(t *testing.T) {
 	t.Parallel()
 	s := postgrestest.Start(t, nil)
-	own, client := postgrestest.Connect(t, s, "postgres"), postgrestest.Connect(t, s, "postgres")
+	own, client := catalogtest.Sidecar(t, s, "postgres"), postgrestest.Connect(t, s, "postgres")
 	ctx := t.Context()
 	must := func(err error) {
 		t.Helper()

@@ -23,7 +23,7 @@ var (
 	foldingMatch = regexp.MustCompile(`(COLLATE (?:pg_catalog\.)?"C" (?:!|OPERATOR\(pg_catalog\.)?)?~\*\)? (?:` + constant + `|\w+|\((?:[^()']|` + constant + `|\((?:[^()']|` + constant + `)*\))*\))( COLLATE)?`)
 	foldingCall  = regexp.MustCompile(`\b(lower|upper|regexp_\w+|substring)\(`)
 	foldingFlag  = regexp.MustCompile(`, '(?:g?i|ig)'\)$|'\(\?i\)`)
-	rangeBound   = regexp.MustCompile(`^\((?:c\.writers|o\.dropper)\)$`)
+	rangeBound   = regexp.MustCompile(`^\((?:c\.writers|o\.dropper|(?:sent\.)?ended|later|unseen|run)\)$`)
 	beyondASCII  = regexp.MustCompile(`\\x01-\\x7F|\\u0080-\\U0010FFFF`)
 	letterClass  = regexp.MustCompile(`\[:(?:alpha|alnum|upper|lower):\]|\\w|(?i:\bilike\b)`)
 

@@ -30,7 +30,7 @@ LANGUAGE sql IMMUTABLE AS $$ SELECT coalesce(pg_catalog.range_agg(pg_catalog.int
 
 -- oldest_open returns the lowest id that is not known to have ended.
 CREATE OR REPLACE FUNCTION quorate.oldest_open(ended int8multirange) RETURNS bigint
-LANGUAGE sql IMMUTABLE AS $$ SELECT pg_catalog.lower('{[0,)}'::pg_catalog.int8multirange OPERATOR(pg_catalog.-) ended) $$;
+LANGUAGE sql IMMUTABLE AS $$ SELECT pg_catalog.lower(unseen) FROM pg_catalog.multirange_minus('{[0,)}', ended) unseen $$;
 
 -- send_snapshot puts this server's snapshot into the log, if it takes the writes. Each commit that the snapshot shows is before
 -- this one in the WAL, and so in the log. Beside a shard, two leaders assign the same ids, so no snapshot fits.
@@ -132,5 +132,5 @@ BEGIN
       INTO ended FROM quorate.later_commits c WHERE c.slot >= sent.slot;
     next := upper(ended);
     RETURN format('%s:%s:%s', quorate.oldest_open(ended), next,
-                  (SELECT string_agg(id::text, ',' ORDER BY id) FROM unnest(int8multirange(int8range(0, next)) - ended) r, generate_series(lower(r), upper(r) - 1) id))::pg_snapshot;
+                  (SELECT string_agg(id::text, ',' ORDER BY id) FROM unnest(int8multirange(int8range(0, next)) - ended) run, generate_series(lower(run), upper(run) - 1) id))::pg_snapshot;
 END $$;
