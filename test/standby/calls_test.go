@@ -25,7 +25,7 @@ type builtin struct {
 }
 
 func builtins(t *testing.T, s *postgres.Server) []builtin {
-	rows, _ := postgrestest.Connect(t, s, "template1").Query(t.Context(), `
+	rows, _ := postgrestest.Connect(t, s, "postgres").Query(t.Context(), `
 		SELECT proname::text, concat(nullif(pronamespace::regnamespace::text, 'pg_catalog') || '.', quote_ident(proname)),
 		       ARRAY(SELECT format_type(CASE WHEN n = pronargs AND provariadic <> 0 THEN provariadic ELSE type END, NULL) FROM unnest(proargtypes) WITH ORDINALITY a (type, n) ORDER BY n),
 		       proretset OR prokind = 'a',

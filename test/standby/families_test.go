@@ -163,9 +163,6 @@ var families = []family{
 		pg_restore_attribute_stats pg_restore_relation_stats`, kinds: []string{"a vacuum", "a reindexing"},
 		reason: "A follower has files and statistics of its own, and may tend them."},
 	{name: "listeners", accepts: onFollower, kinds: []string{"a listener", "a reset"}, reason: "The gateway brings the leader's notifications to the follower."},
-	{name: "snapshots", delicate: true, own: everywhere, functions: `
-		pg_current_snapshot txid_current_snapshot`,
-		reason: "Two installations assign different ids. The kind \"a commit in the snapshot\" asks for their meaning."},
 	{name: "positions in the WAL", delicate: true, own: everywhere, reason: "Two installations write different WAL, at different times.", functions: `
 		pg_current_wal_flush_lsn pg_current_wal_insert_lsn pg_current_wal_lsn pg_last_wal_receive_lsn pg_last_xact_replay_timestamp`},
 
@@ -173,6 +170,11 @@ var families = []family{
 	{name: "the position of replay", delicate: true, own: onLeader, refuses: onFollower, code: "55000", functions: `
 		pg_last_wal_replay_lsn`, kinds: []string{"a position in the WAL"},
 		reason: "Each region writes its own WAL. A follower has no position in the leader's, and the position can go back at a change of leader."},
+	{name: "snapshots", delicate: true, own: everywhere, refuses: onFollower, code: "40001", functions: `
+		pg_current_snapshot txid_current_snapshot`,
+		reason: "Two installations assign different ids. The leader sends its snapshots only after the first call in a database, which may have to be repeated."},
+	{name: "a commit in the snapshot", refuses: onFollower, code: "40001", kinds: []string{"a commit in the snapshot"},
+		reason: "The first call may have to be repeated, as above. An answer must be the standby's."},
 	{name: "the status of transactions", delicate: true, refuses: everywhere, code: "0A000", functions: `
 		pg_xact_commit_timestamp pg_xact_commit_timestamp_origin pg_xact_status txid_status`, kinds: []string{"the status of a transaction"},
 		reason: "A server knows only the transactions that it has run since it began to lead."},
