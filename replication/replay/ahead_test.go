@@ -219,7 +219,7 @@ func TestAheadEqualsInline(t *testing.T) {
 			t.Errorf("%s: an old reader finds %s, and found %s before", kind.using, got, seen)
 		}
 		postgrestest.Exec(t, reader, "COMMIT", "BEGIN", "SET LOCAL enable_seqscan = off")
-		x.await(reader, `pg_snapshot_xmin(pg_current_snapshot())::xid::text::bigint > (SELECT xmin::text::bigint FROM pg_index WHERE indexrelid = '"An index"'::regclass)`)
+		x.await(reader, `pg_snapshot_xmin(quorate.own_snapshot())::xid::text::bigint > (SELECT xmin::text::bigint FROM pg_index WHERE indexrelid = '"An index"'::regclass)`)
 		postgrestest.Exec(t, reader, "COMMIT")
 		fresh := postgrestest.Connect(t, x.server, x.destDB)
 		postgrestest.Exec(t, fresh, "SET enable_seqscan = off")
