@@ -69,7 +69,7 @@ func openFence(ctx context.Context, conn *pgx.Conn, statement, shard string, cou
 		case err == nil && !moved:
 			return fail(ErrStaleBallot)
 		case err == nil:
-			if err := completeOpening(ctx, conn, "SELECT quorate.note_opened()", "UPDATE quorate.open SET counter = counter WHERE false"); err != nil {
+			if err := completeOpening(ctx, conn, "SELECT quorate.note_opened(); "+wantSnapshotAgain, "UPDATE quorate.open SET counter = counter WHERE false"); err != nil {
 				return fail(err)
 			}
 			return nil

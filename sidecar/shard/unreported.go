@@ -2,6 +2,7 @@ package shard
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -16,7 +17,7 @@ import (
 const lastSweepWithin = time.Second
 
 // sweepUnreported sends the schema changes and the ANALYZE that only this region knows of, because no
-// event trigger has reported them. The transfer or fold goes on if that fails.
+// event trigger has reported them, and its last snapshot of transaction ids. The transfer or fold goes on if that fails.
 func (se *Session) sweepUnreported(ctx context.Context) {
 	until := time.Now().Add(lastSweepWithin)
 	sweep := func(ctx context.Context, _ entry.Database, conn *pgx.Conn) (err error) {
@@ -27,7 +28,7 @@ func (se *Session) sweepUnreported(ctx context.Context) {
 		if err != nil {
 			return err
 		}
-		return statistics.Send(ctx, conn, lastSweepWithin)
+		return errors.Join(statistics.Send(ctx, conn, lastSweepWithin), catalog.SendLastSnapshot(ctx, conn))
 	}
 	if err := se.inEachDatabase(ctx, sweep); err != nil {
 		se.log.Warn("handing over without what ANALYZE, EXPLAIN ANALYZE or CLUSTER may have changed", "err", pgsession.RedactError(err))
