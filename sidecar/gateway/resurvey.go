@@ -72,12 +72,12 @@ func (d *database) awaitTick(ctx context.Context, period time.Duration) bool {
 	return false
 }
 
-// awaitSurvey waits for a survey that has begun after the last schema change, for surveyedWithin at most.
+// awaitSurvey waits for a survey that has begun after the last schema change, as long as a read waits for a newer database.
 func (g *Gateway) awaitSurvey(ctx context.Context, d *database) {
 	if g.leaders.LeadsAll(g.cfg.Region.Region) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, surveyedWithin)
+	ctx, cancel := context.WithTimeout(ctx, freshWithin)
 	defer cancel()
 	for changes := g.schemaChanges(); ctx.Err() == nil; {
 		ended := d.schema.behind(changes)
