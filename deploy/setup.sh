@@ -25,13 +25,13 @@ complain() {
 [ "$(uname -s)" = Linux ] || complain "the sandbox and the tests need Linux (timerfd, /proc, parent-death signals)"
 
 command -v go >/dev/null ||
-	complain "Go 1.26 or newer is needed, and no go is on the PATH: https://go.dev/dl/"
+	complain "Go 1.27 or newer is needed, and no go is on the PATH: https://go.dev/dl/"
 # In this module a go command since 1.21 fetches the version that go.mod asks
 # for, unless that is forbidden or the network is away.
 version=$(go env GOVERSION 2>&1) ||
-	complain "Go 1.26 or newer is needed; go says: $version" "install it from https://go.dev/dl/"
+	complain "Go 1.27 or newer is needed; go says: $version" "install it from https://go.dev/dl/"
 minor=$(sed -n 's/^go1\.\([0-9]*\).*/\1/p' <<<"$version")
-[ "${minor:-0}" -ge 26 ] || complain "Go 1.26 or newer is needed, $version is on the PATH: https://go.dev/dl/"
+[ "${minor:-0}" -ge 27 ] || complain "Go 1.27 or newer is needed, $version is on the PATH: https://go.dev/dl/"
 
 # server_bin prints the directory of the newest programs that are known.
 server_bin() {
@@ -97,9 +97,11 @@ if [ "$(id -u)" -eq 0 ] && ! id postgres >/dev/null 2>&1; then
 fi
 
 # install_drivers installs psycopg and what builds on it, the JDBC driver with HikariCP and a
-# compiler for Java, ActiveRecord and npm.
+# compiler for Java, and ActiveRecord. Debian's Node.js is too old, so that is left to the user.
 install_drivers() {
-	local missing=()
+	local missing=() node_major
+	node_major=$(node --print 'parseInt(process.versions.node)' 2>/dev/null) || node_major=0
+	[ "$node_major" -ge 26 ] || complain "the tests of drivers need Node.js 26 or newer, with npm, on the PATH: https://nodejs.org/en/download"
 	for module in psycopg psycopg2 asyncpg django sqlalchemy; do
 		python3 -c "import $module" 2>/dev/null || /usr/bin/python3 -c "import $module" 2>/dev/null || missing+=("python3-$module")
 	done
@@ -107,7 +109,6 @@ install_drivers() {
 	[ -e /usr/share/java/HikariCP.jar ] || missing+=(libhikaricp-java)
 	command -v javac >/dev/null || missing+=(default-jdk-headless)
 	ruby -e 'require "active_record"; require "pg"' 2>/dev/null || missing+=(ruby-activerecord ruby-pg)
-	command -v npm >/dev/null || missing+=(npm)
 	[ ${#missing[@]} -eq 0 ] && return
 	command -v apt-get >/dev/null || complain "the tests of drivers need what Debian has in the packages ${missing[*]}"
 	become_root "${missing[*]}" drivers

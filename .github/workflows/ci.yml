@@ -14,7 +14,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The gate is made for Debian 12, whose PostgreSQL is 15. Some tests mount file systems.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --init --privileged
     timeout-minutes: 90
     strategy:

@@ -28,7 +28,7 @@ jobs:
             packages: prometheus
     runs-on: ubuntu-24.04
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --init --privileged
     timeout-minutes: 360
     steps:

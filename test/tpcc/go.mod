@@ -1,7 +1,7 @@
 // The driver of make bench-tpcc, in a module of its own for the sake of its dependencies.
 module quorate/test/tpcc
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/pingcap/go-tpc/cmd/go-tpc
 

@@ -1,5 +1,5 @@
 name: Prepare
-description: Installs Go, and micromamba, which fetches Helm and other versions of PostgreSQL.
+description: Installs Go, Node.js, and micromamba, which fetches Helm and other versions of PostgreSQL.
 runs:
   using: composite
   steps:
@@ -8,6 +8,9 @@ runs:
     - uses: actions/setup-go@v6
       with:
         go-version-file: go.mod
+    - uses: actions/setup-node@v5
+      with:
+        node-version: 26
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none
