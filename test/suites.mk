@@ -88,7 +88,7 @@ TURN ?= 0
 # $(call in_turn,WORDS) is one of the words.
 in_turn = $(word $(shell echo $$(($(TURN) % $(words $(1)) + 1))),$(1))
 GATE_SUITES = $(LONG_SUITES) $(GENERATED_SUITES) \
-	'SHORT=1 make step-race-units' 'SHORT=1 make step-race-bubbles' 'SHORT=1 make step-race-servers' \
+	'SHORT=1 make step-race-units' 'SHORT=1 make step-race-servers' \
 	'SHORT=1 VERSIONS=$(call in_turn,16 17 18) AT_ONCE=1 -cluster make step-versions' \
 	'-class=heavy -one=$(TURN) $(PACKAGES)'
 
@@ -124,7 +124,7 @@ step-short-tools:
 	@$(STEP) go -C $(TOOLS) test -json -count=1 -timeout 5m -short ./drivers
 
 # WITHOUT names steps to leave out.
-RELEASE_STEPS := generating many-statements further-statements differential-mutants values newer-values mixed-values parity standby newer-standby decoding extensions pgvector race-units race-bubbles race-servers release chart tools pools applications clients pgcopydb pglogical upgrades versions many-groups cost speed chaos network packets stalls chaos-mutants
+RELEASE_STEPS := generating many-statements further-statements differential-mutants values newer-values mixed-values parity standby newer-standby decoding extensions pgvector race-units race-servers release chart tools pools applications clients pgcopydb pglogical upgrades versions many-groups cost speed chaos network packets stalls chaos-mutants
 test-release: versions build postgis ## all seeds, the heavy clusters, the race detector, mutants, Jaeger, SeaweedFS, the browser, the chart, drivers, applications, PostgreSQL 16 to 19, and upgrades from all released commits
 	deploy/setup.sh browser
 	deploy/setup.sh drivers
@@ -216,29 +216,20 @@ COMMA := ,
 RACE_UNITS = ./paxosgroup/runner ./paxosgroup/peer ./paxosgroup/slotlog ./replication/feed $(filter ./tracing%,$(PACKAGES)) \
 	$(addprefix ./sidecar/gateway/,databasecommand earlycommit localserver lookup notify results routing) \
 	$(filter-out $(foreach name,gateway shard/restore cluster/role cluster/ledger cluster/placement,./sidecar/$(name) ./sidecar/$(name)/%),$(filter ./sidecar%,$(PACKAGES)))
-# In Go 1.26 the timers of a testing/synctest bubble share one context of the race detector, which crashes when two threads
-# fire such timers at once (https://go.dev/issue/78156). So the packages with bubbles get one processor. The detector still
-# finds their races, because it looks for accesses that nothing orders, not for those that coincide.
-BUBBLES = $(patsubst quorate/%,./%,$(shell go list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./... | awk '/testing\/synctest/ { print $$1 }'))
-ONE_PROCESSOR := -cpu 1 -parallel 2
 race: versions ## the race detector, on the packages where goroutines meet
-	+@$(call steps,-j1 step-race-units step-race-bubbles step-race-servers)
+	+@$(call steps,-j1 step-race-units step-race-servers)
 
 step-race-units:
-	@$(call race_classes,generated) $(GO_TEST) -race -short -timeout 10m $(filter-out $(BUBBLES),$(RACE_UNITS))
-step-race-bubbles:
-	@$(call race_classes,generated) $(GO_TEST) -race -short -timeout 10m $(ONE_PROCESSOR) $(filter $(BUBBLES),$(RACE_UNITS))
+	@$(call race_classes,generated) $(GO_TEST) -race -short -timeout 10m $(RACE_UNITS)
 step-race-servers:
 	@$(call race_classes,long) $(GO_TEST) -race -timeout 10m ./sidecar/gateway ./replication/capture
 
 RACE_ALL = $(filter $(foreach name,deploy paxosgroup replication sidecar snapshot tracing,./$(name)%),$(PACKAGES))
 race-all: versions ## the race detector, on all tests of the product's packages
-	+@$(call steps,-j1 --keep-going step-race-all-threads step-race-all-bubbles)
+	+@$(call steps,step-race-all)
 
-step-race-all-threads:
-	@$(GO_TEST) -race -timeout 45m $(filter-out $(BUBBLES),$(RACE_ALL))
-step-race-all-bubbles:
-	@$(GO_TEST) -race -timeout 45m $(ONE_PROCESSOR) $(filter $(BUBBLES),$(RACE_ALL))
+step-race-all:
+	@$(GO_TEST) -race -timeout 45m $(RACE_ALL)
 
 # Without a container engine. Helm and the API server come from conda-forge; see test/kubernetes/fetch.sh.
 test-chart: setup report ## the Helm chart: drawn values, rendered regions as processes, and a real API server

@@ -61,16 +61,13 @@ func (b *barrier) join() *round {
 	if b.next == nil {
 		r := &round{done: make(chan struct{})}
 		b.next = r
-		due := b.asked.Add(roundsApart)
-		// In Go 1.26, a time.AfterFunc that is already due can crash the race detector within testing/synctest.
-		go func() {
-			time.Sleep(time.Until(due))
+		time.AfterFunc(time.Until(b.asked.Add(roundsApart)), func() {
 			b.mu.Lock()
 			b.next, b.asked = nil, time.Now()
 			b.mu.Unlock()
 			r.end, r.err = b.ask()
 			close(r.done)
-		}()
+		})
 	}
 	return b.next
 }
