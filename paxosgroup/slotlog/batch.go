@@ -1,6 +1,9 @@
 package slotlog
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"slices"
+)
 
 const (
 	batchHeaderBytes = 28
@@ -12,8 +15,10 @@ const (
 type batch struct {
 	seg       *segment
 	offset    int64
-	number    uint64 // set when it is sealed; 0 if it is empty
-	buf       []byte
+	number    uint64   // set when it is sealed; 0 if it is empty
+	filled    [][]byte // its first bytes, if one buffer was not enough; no record is divided
+	bufAt     int      // how many these are
+	buf       []byte   // the rest
 	records   int
 	flush     bool          // a callback or message depends on it
 	callbacks []func(error) // called once it is flushed
@@ -21,14 +26,45 @@ type batch struct {
 	replaced  []replaced    // see cutAhead
 }
 
+// size returns the length of b, with its header.
+func (b *batch) size() int { return b.bufAt + len(b.buf) }
+
+// from returns the bytes of b from an index to the end of their buffer.
+func (b *batch) from(at int) []byte {
+	for _, buf := range b.filled {
+		if at < len(buf) {
+			return buf[at:]
+		}
+		at -= len(buf)
+	}
+	return b.buf[at:]
+}
+
+// slice returns n bytes of b. It copies them only if they are in several buffers.
+func (b *batch) slice(at, n int) []byte {
+	if rest := b.from(at); len(rest) >= n {
+		return rest[:n]
+	}
+	joined := make([]byte, n)
+	for done := 0; done < n; {
+		done += copy(joined[done:], b.from(at+done))
+	}
+	return joined
+}
+
+// copyRecord returns a record of b.
+func (b *batch) copyRecord(at location) []byte {
+	return slices.Clone(b.slice(int(int64(at.offset)-b.offset), int(at.size)))
+}
+
 // end returns the offset after the current content of b.
-func (b *batch) end() int64 { return b.offset + int64(len(b.buf)) }
+func (b *batch) end() int64 { return b.offset + int64(b.size()) }
 
 // seal fills in the header.
 func (b *batch) seal(number uint64) {
 	b.number = number
-	h := batchHeader{length: uint32(len(b.buf) - batchHeaderBytes), number: number, records: uint32(b.records), first: uint32(b.first)}
-	h.put(b.buf, b.seg.sequence, b.offset)
+	h := batchHeader{length: uint32(b.size() - batchHeaderBytes), number: number, records: uint32(b.records), first: uint32(b.first)}
+	h.put(b.from(0), b.seg.sequence, b.offset)
 }
 
 type batchHeader struct {

@@ -20,7 +20,7 @@ type Config struct {
 	Dir          string
 	SegmentBytes int64 // length of a segment, rounded up to whole sectors; 0 means 64 MiB
 	// QueueBytesMax is how much may wait for the disk before Crowded reports true. 0
-	// means 64 MiB.
+	// means 32 MiB.
 	QueueBytesMax int
 	Logger        *slog.Logger // nil discards
 	FS            FS           // nil means the operating system's
@@ -38,7 +38,12 @@ const (
 	segmentBytesDefault = 64 << 20
 	segmentBytesMin     = 4 << 10
 	segmentBytesMax     = 2 << 30
-	queueBytesDefault   = 64 << 20
+	// queueBytesDefault is what the leader of one group may have in flight to a follower by default. All groups share it.
+	queueBytesDefault = 32 << 20
+	// buffersInQueue is how many buffers of the full size the queue takes.
+	buffersInQueue = 8
+	// queuesWhileFull bounds what waits for room, as a multiple of QueueBytesMax.
+	queuesWhileFull = 4
 	// lazyBytesMax is how much data that nothing waits for may gather before it is
 	// written for its own sake.
 	lazyBytesMax = 1 << 20
@@ -141,7 +146,7 @@ type group struct {
 // Append adds records of a group, in order. It calls durable once they and all earlier
 // ones are flushed, or with the error that stopped the log. It does not wait for the
 // disk: check Crowded before accepting work that leads to records. While the log is
-// Full, Append fails for good when more than twice QueueBytesMax are waiting. Readers
+// Full, Append fails for good when more than four times QueueBytesMax are waiting. Readers
 // see the records when Append returns. The payloads are copied.
 //
 // Callbacks run one at a time, in the order of Append, on the log's goroutine: they
@@ -172,7 +177,7 @@ func (l *Log) Append(g paxosgroup.GroupID, recs []paxosgroup.Record, durable fun
 	if bad == nil {
 		bad = l.checkReach(g, recs)
 	}
-	if bad == nil && l.blocked && l.queued+size > 2*l.cfg.QueueBytesMax {
+	if bad == nil && l.blocked && l.queued+size > queuesWhileFull*l.cfg.QueueBytesMax {
 		bad = fmt.Errorf("append to slot log of group %d: %w, and %d bytes wait for it", g, ErrFull, l.queued)
 	}
 	if bad != nil && l.err == nil {
@@ -192,7 +197,7 @@ func (l *Log) Append(g paxosgroup.GroupID, recs []paxosgroup.Record, durable fun
 		b.callbacks = append(b.callbacks, durable)
 	}
 	b.flush = b.flush || flush
-	work := durable != nil || b.flush || len(b.buf) > lazyBytesMax
+	work := durable != nil || b.flush || b.size() > lazyBytesMax
 	l.setFull()
 	l.mu.Unlock()
 	if work {
@@ -377,14 +382,14 @@ func (l *Log) segment(sequence uint32) *segment {
 // segment has no room, it begins a new one. Called with mu held.
 func (l *Log) reserve(size int) *batch {
 	b := l.open()
-	if len(b.buf) == 0 {
+	if b.size() == 0 {
 		b.buf = l.buffer()
 		l.queued += batchHeaderBytes
 	}
 	// The seal may need a sector of its own.
 	if nextSector(b.end()+int64(size))+sealBytes <= capacity(b.seg.size) {
 		if cap(b.buf)-len(b.buf) < size {
-			b.buf = slices.Grow(b.buf, max(size, cap(b.buf))) // append would copy a large one many times
+			l.extend(b, size)
 		}
 		return b
 	}
@@ -396,6 +401,23 @@ func (l *Log) reserve(size int) *batch {
 	l.seal()
 	return l.begin(size)
 }
+
+// extend gives b room for a record of size bytes. A buffer doubles only up to a bound, and then another one follows it.
+// Otherwise a long queue would take three times its size while it is copied. Called with mu held.
+func (l *Log) extend(b *batch, size int) {
+	most := l.bufferBytes()
+	if len(b.buf)+size <= most {
+		b.buf = append(make([]byte, 0, min(max(len(b.buf)+size, 2*cap(b.buf)), most)), b.buf...)
+		return
+	}
+	b.filled, b.bufAt = append(b.filled, b.buf), b.size()
+	if b.buf = l.takeSpare(); cap(b.buf) < max(size, most) {
+		b.buf = make([]byte, 0, max(size, most))
+	}
+}
+
+// bufferBytes returns the full size of a buffer. Only a larger record gets a larger one.
+func (l *Log) bufferBytes() int { return l.cfg.QueueBytesMax / buffersInQueue }
 
 // begin starts a segment behind the last, which is sealed, with room for size
 // bytes, and returns its first batch, which holds the state of every group.
@@ -445,33 +467,46 @@ const (
 
 // buffer returns a buffer with room for a batch's header. Called with mu held.
 func (l *Log) buffer() []byte {
-	if n := len(l.spare); n > 0 {
-		b := l.spare[n-1][:batchHeaderBytes]
-		l.spare = l.spare[:n-1]
-		clear(b)
-		return b
+	b := l.takeSpare()
+	if b == nil {
+		b = make([]byte, 0, min(16<<10, l.bufferBytes()))
 	}
-	return make([]byte, batchHeaderBytes, 16<<10)
+	return append(b, zeroSector[:batchHeaderBytes]...)
 }
 
-// recycle keeps the buffer of a flushed batch for reuse. Readers copy from it only with
-// mu held, and cannot find it any more. Called with mu held.
+// takeSpare returns an empty buffer; nil if none was kept. Called with mu held.
+func (l *Log) takeSpare() (b []byte) {
+	if n := len(l.spare); n > 0 {
+		b, l.spare[n-1], l.spare = l.spare[n-1][:0], nil, l.spare[:n-1]
+	}
+	return b
+}
+
+// recycle keeps the buffers of a flushed batch for reuse. Readers copy from them only with
+// mu held, and cannot find them any more. Called with mu held.
 func (l *Log) recycle(b *batch) {
-	kept := cap(b.buf)
+	for _, buf := range b.filled {
+		l.keepSpare(buf)
+	}
+	l.keepSpare(b.buf)
+	b.filled, b.bufAt, b.buf = nil, 0, nil
+}
+
+func (l *Log) keepSpare(buf []byte) {
+	kept := cap(buf)
 	for _, other := range l.spare {
 		kept += cap(other)
 	}
-	if len(l.spare) < spareBuffersMax && cap(b.buf) >= batchHeaderBytes && kept <= spareBytesMax {
-		l.spare = append(l.spare, b.buf)
+	if len(l.spare) < spareBuffersMax && cap(buf) >= batchHeaderBytes && kept <= spareBytesMax {
+		l.spare = append(l.spare, buf)
 	}
-	b.buf = nil
 }
 
 // seal closes the open batch and queues it. Called with mu held.
 func (l *Log) seal() {
 	b := l.building
 	l.building = nil
-	if len(b.buf) > 0 {
+	if b.size() > 0 {
 		b.first = l.needed(b)
 		b.seal(l.number)
 		l.number++

@@ -2,7 +2,6 @@ package slotlog
 
 import (
 	"fmt"
-	"slices"
 
 	"quorate/paxosgroup"
 )
@@ -110,8 +109,7 @@ func (l *Log) find(g paxosgroup.GroupID, from, to paxosgroup.Slot, maxBytes int)
 			break
 		}
 		if b := l.pending(p.at); b != nil {
-			start := int64(p.at.offset) - b.offset
-			p.frame = slices.Clone(b.buf[start : start+int64(p.at.size)])
+			p.frame = b.copyRecord(p.at)
 		} else if p.file = l.segment(p.at.sequence).file; p.file == nil {
 			return nil, ErrClosed
 		}

@@ -92,7 +92,7 @@ func (l *Log) cutAhead() bool {
 	// The chosen slots must be those of the entries on disk. The first segment that waits begins with them.
 	// If the process ends before the new states are flushed, the next one puts the old ones there.
 	chosen, stateBytes := make(map[paxosgroup.GroupID]paxosgroup.Slot), 0
-	head := slices.IndexFunc(waiting, func(b *batch) bool { return len(b.buf) > 0 })
+	head := slices.IndexFunc(waiting, func(b *batch) bool { return b.size() > 0 })
 	for _, r := range records[head] {
 		if r.kind == typeState {
 			chosen[r.group] = r.slot
@@ -141,12 +141,12 @@ func (l *Log) freedBytes(n int) (freed int64) {
 	return freed
 }
 
-// recordsOf decodes the records of each batch. Their payloads stay in its buffer.
+// recordsOf decodes the records of each batch. Their payloads stay in its buffers.
 func recordsOf(batches []*batch) ([][]record, error) {
 	records := make([][]record, len(batches))
 	for i, b := range batches {
-		for at := batchHeaderBytes; at < len(b.buf); {
-			r, err := decodeRecord(b.buf[at:], b.seg.sequence, b.offset+int64(at))
+		for at := batchHeaderBytes; at < b.size(); {
+			r, err := decodeRecord(b.from(at), b.seg.sequence, b.offset+int64(at))
 			if err != nil {
 				return nil, fmt.Errorf("read a batch that waits for room: %w", err)
 			}

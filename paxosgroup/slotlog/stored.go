@@ -58,8 +58,7 @@ func (l *Log) findUndecided() (map[paxosgroup.GroupID]paxosgroup.Restored, map[p
 				continue
 			}
 			if b := l.pending(p.at); b != nil {
-				start := int64(p.at.offset) - b.offset
-				p.frame = slices.Clone(b.buf[start : start+int64(p.at.size)])
+				p.frame = b.copyRecord(p.at)
 			} else if p.file = l.segment(p.at.sequence).file; p.file == nil {
 				return nil, nil, ErrClosed
 			}

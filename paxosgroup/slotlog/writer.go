@@ -99,7 +99,7 @@ func (l *Log) take() (batches []*batch, callbacks []func(error), retry, closing 
 	}
 	if b := l.building; b != nil {
 		switch {
-		case b.flush || len(b.buf) > lazyBytesMax || l.closed || l.err != nil:
+		case b.flush || b.size() > lazyBytesMax || l.closed || l.err != nil:
 			l.seal()
 		default:
 			callbacks, b.callbacks = b.callbacks, nil
@@ -139,7 +139,7 @@ func (l *Log) flush(batches []*batch) int {
 		l.queue = nil
 	}
 	for _, b := range batches {
-		l.queued -= len(b.buf)
+		l.queued -= b.size()
 		if err == nil {
 			l.detachBefore(b.first)
 			l.recycle(b)
@@ -167,7 +167,7 @@ func (l *Log) flush(batches []*batch) int {
 func (l *Log) writeBatches(batches []*batch) (done int, err error) {
 	var dirty *segment
 	for i, b := range batches {
-		if len(b.buf) == 0 {
+		if b.size() == 0 {
 			continue
 		}
 		if dirty != nil {
@@ -206,15 +206,15 @@ const frameSectors = 512
 // writeStamped writes a batch in its form on disk, and returns how many bytes that takes.
 func (l *Log) writeStamped(b *batch) (written uint64, err error) {
 	offset := b.offset
-	for rest := b.buf; len(rest) > 0; {
-		part := rest[:min(len(rest), frameSectors*sectorData)]
+	for at := 0; at < b.size(); {
+		part := b.slice(at, min(b.size()-at, frameSectors*sectorData))
 		l.frame = appendStamped(l.frame[:0], part, b.seg.sequence, offset)
 		if _, err := b.seg.file.WriteAt(l.frame, position(offset)); err != nil {
 			return 0, fmt.Errorf("write %d bytes at %d of segment %d: %w", len(l.frame), offset, b.seg.sequence, err)
 		}
 		written += uint64(len(l.frame))
 		offset += int64(len(part))
-		rest = rest[len(part):]
+		at += len(part)
 	}
 	return written, l.writeAhead(b.seg, position(b.offset)+int64(written), written)
 }
