@@ -48,6 +48,10 @@ type Config struct {
 	// or another. It only moves deadlines: see prolong.go. Nil means never.
 	Receiving func(from ReplicaID) bool
 
+	// Siblings returns the replicas of all groups in this process, with this one. They share their windows: see sharing.go.
+	// Nil means that there are no others.
+	Siblings func() []*Replica
+
 	ranking Ranking // see SetRanking
 }
 

@@ -203,6 +203,7 @@ func (r *Replica) room(p *peer) (slots, bytes int) {
 	if len(f.flights) == 0 {
 		return slots, bytes
 	}
+	bytes = r.sharedWindow(p, bytes)
 	if f.large > 0 {
 		return slots - f.slots, bytes - f.bytes
 	}

@@ -169,6 +169,7 @@ func (r *Replica) Propose(now Instant, payload []byte) (term Ballot, number uint
 	}
 	l := &r.lead
 	if !l.opened || l.transfer != nil || l.inheritedAt != 0 || !l.phase1 || l.next <= l.recoveredMax || l.next-r.chosen > Slot(r.cfg.WindowSlotsMax) ||
+		r.sharedWindowFull(len(payload)) ||
 		l.windowBytes > 0 && l.windowBytes+len(payload) > r.cfg.WindowBytesMax {
 		return Ballot{}, 0, ErrWindowFull
 	}

@@ -144,6 +144,7 @@ type Engine struct {
 	cfg      Config
 	groups   map[paxosgroup.GroupID]*EngineGroup
 	order    []*EngineGroup
+	cores    []*paxosgroup.Replica // of order
 	due      deadlines
 	dirty    []*EngineGroup     // touched since the last Step
 	beats    *paxosgroup.Beats  // nil: heartbeats are not shared
@@ -248,7 +249,7 @@ func (e *Engine) admit(g *EngineGroup) error {
 		return fmt.Errorf("runner: group %d is here already", g.id)
 	}
 	e.groups[g.id] = g
-	e.order = append(e.order, g)
+	e.order, e.cores = append(e.order, g), append(e.cores, g.core)
 	if err := e.share(g); err != nil {
 		return err
 	}

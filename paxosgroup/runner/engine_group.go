@@ -102,6 +102,7 @@ func (e *Engine) newGroup(now paxosgroup.Instant, gc GroupConfig, guard sync.Loc
 		g.beat = 100 * time.Millisecond
 	}
 	gc.Core.AtRisk, gc.Core.Unsettled = g.atRisk, g.unsettled.Load
+	gc.Core.Siblings = func() []*paxosgroup.Replica { return e.cores }
 	core, err := paxosgroup.New(gc.Core, restored, g.storage, now)
 	if err != nil {
 		return fail(err)
