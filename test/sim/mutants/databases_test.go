@@ -8,7 +8,7 @@ var databaseMutants = []mutant{
 		"../replication/capture/order.go", "\tfor _, p := range o.streams {\n\t\tlowest = min(lowest, p.passed)\n",
 		"\tfor db, p := range o.streams {\n\t\tif !ON || db == 0 {\n\t\t\tlowest = min(lowest, p.passed)\n\t\t}\n",
 	}}},
-	{name: "a commit passes a lagging stream", seed: 2, test: databasesTest, breaks: "a commit waits only for the streams that hold an earlier one already", edits: []edit{{
+	{name: "a commit passes a lagging stream", seed: 1, test: databasesTest, breaks: "a commit waits only for the streams that hold an earlier one already", edits: []edit{{
 		"../replication/capture/order.go", "&& p.held <= begin {",
 		"&& p.held <= begin && !(ON && p.held == 0) {",
 	}}},

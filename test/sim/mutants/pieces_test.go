@@ -12,7 +12,7 @@ var pieceMutants = []mutant{
 	{name: "a piece counts as a whole", seed: 1, test: piecesTest, breaks: "replay reads the part of a piece that a rollback to a savepoint has taken back", edits: []edit{{
 		"../sidecar/shard/shardlog/pieces.go", "\treturn piece.Body[:ref.Bytes], nil\n", "\tif ON {\n\t\treturn piece.Body, nil\n\t}\n\treturn piece.Body[:ref.Bytes], nil\n",
 	}}},
-	{name: "pieces are not checked for rollbacks", seed: 5, test: piecesTest, breaks: "rows are committed whose rollback the server has not reported", edits: []edit{
+	{name: "pieces are not checked for rollbacks", seed: 8, test: piecesTest, breaks: "rows are committed whose rollback the server has not reported", edits: []edit{
 		{captureRollback, "\tif len(r.steps.all) == 0 || ", "\tif ON || len(r.steps.all) == 0 || "},
 		{captureRunning, "\t\treturn found || xid == r.xid\n", "\t\treturn ON || found || xid == r.xid\n"},
 	}},

@@ -12,7 +12,7 @@ var shardMutants = []mutant{
 		"../sidecar/cluster/placement/marks.go", "\tif m.Tracker != nil {\n\t\tm.Tracker = m.Tracker.Without(func(schema string) bool { return slices",
 		"\tif !ON && m.Tracker != nil {\n\t\tm.Tracker = m.Tracker.Without(func(schema string) bool { return slices",
 	}}},
-	{name: "marks outlive a tenure", seed: 26, test: shardsTest, breaks: "a region keeps the marks of a log that it no longer leads, and sets the sequences to them again", edits: []edit{{
+	{name: "marks outlive a tenure", seed: 1, test: shardsTest, breaks: "a region keeps the marks of a log that it no longer leads, and sets the sequences to them again", edits: []edit{{
 		"../sidecar/cluster/placement/marks.go", "\tif m.Tracker == nil {\n\t\treturn\n",
 		"\tif ON || m.Tracker == nil {\n\t\treturn\n",
 	}}},
@@ -24,11 +24,11 @@ var shardMutants = []mutant{
 		"../sidecar/cluster/placement/marks.go", "\treturn elsewhere, !main || len(elsewhere.Only) > 0\n",
 		"\treturn elsewhere, (!main || len(elsewhere.Only) > 0) && !(ON && len(led) > 0)\n",
 	}}},
-	{name: "a read misses a move", seed: 2, test: narrow + "reads_during_moves", breaks: "a linearizable read chooses its logs before its region has learned main's log up to the read index", edits: []edit{{
+	{name: "a read misses a move", seed: 68, test: narrow + "reads_during_moves", breaks: "a linearizable read chooses its logs before its region has learned main's log up to the read index", edits: []edit{{
 		"../sidecar/cluster/placement/reads.go", "\tif d.main().View().Learned < index {",
 		"\tif !ON && d.main().View().Learned < index {",
 	}}},
-	{name: "a read misses a fold", seed: 108, test: narrow + "reads_during_moves", breaks: "a linearizable read does not wait for a fold that came after its read index", edits: []edit{{
+	{name: "a read misses a fold", seed: 11, test: narrow + "reads_during_moves", breaks: "a linearizable read does not wait for a fold that came after its read index", edits: []edit{{
 		"../sidecar/cluster/placement/reads.go", "\t\t\ttargets[0].Slot = max(targets[0].Slot, placed.Decided)\n",
 		"\t\t\tif !ON {\n\t\t\t\ttargets[0].Slot = max(targets[0].Slot, placed.Decided)\n\t\t\t}\n",
 	}}},
@@ -36,7 +36,7 @@ var shardMutants = []mutant{
 		"../sidecar/cluster/placement/move.go", "\tif unfold && !r.Apart || !unfold && r.MayOpen() {",
 		"\tif !ON && (unfold && !r.Apart || !unfold && r.MayOpen()) {",
 	}}},
-	{name: "readers hold up a move", seed: 4, test: narrow + "readers_and_slow_entries", breaks: "replay ends blocking readers only in a log in which its region is being promoted", edits: []edit{{
+	{name: "readers hold up a move", seed: 15, test: narrow + "readers_and_slow_entries", breaks: "replay ends blocking readers only in a log in which its region is being promoted", edits: []edit{{
 		"../sidecar/cluster/placement/nextwriter.go", "\tswitch {\n\tcase s == d.main():\n",
 		"\tswitch {\n\tcase ON:\n\t\treturn v.Promoting\n\tcase s == d.main():\n",
 	}}},
@@ -48,7 +48,7 @@ var shardMutants = []mutant{
 		"../sidecar/cluster/placement/move.go", "\t\tif err := do(step); err != nil {",
 		"\t\tif ON && (step == Drain || step == ReleaseSequences) {\n\t\t\tcontinue\n\t\t}\n\t\tif err := do(step); err != nil {",
 	}}},
-	{name: "a move in doubt is taken back", seed: 147, test: shardsTest, breaks: "the gate opens again although the entry that moves the shard may still become effective", edits: []edit{{
+	{name: "a move in doubt is taken back", seed: 59, test: shardsTest, breaks: "the gate opens again although the entry that moves the shard may still become effective", edits: []edit{{
 		"../sidecar/cluster/placement/move.go", "\t\tcase step == Propose && recovery == Reopen:",
 		"\t\tcase !ON && step == Propose && recovery == Reopen:",
 	}}},
@@ -56,7 +56,7 @@ var shardMutants = []mutant{
 		"../sidecar/cluster/placement/definition.go", "\tif d.Apart(s) {\n",
 		"\tif !ON && d.Apart(s) {\n",
 	}}},
-	{name: "a change is no decision", seed: 24, test: narrow + "schemas_move", breaks: "databases need not record that a shard has other schemas", edits: []edit{{
+	{name: "a change is no decision", seed: 1, test: narrow + "schemas_move", breaks: "databases need not record that a shard has other schemas", edits: []edit{{
 		"../sidecar/cluster/placement/record.go", "\t\tr.Decided = max(r.Decided, slot)\n",
 		"\t\tif !ON {\n\t\t\tr.Decided = max(r.Decided, slot)\n\t\t}\n",
 	}}},
@@ -64,23 +64,23 @@ var shardMutants = []mutant{
 		"../sidecar/cluster/placement/record.go", "(r.Decided > r.Opened || !r.Closed)",
 		"(ON || r.Decided > r.Opened || !r.Closed)",
 	}}},
-	{name: "a promotion ignores the close", seed: 3, test: shardsTest, breaks: "a region that learns during its promotion that the log is closed opens the gate", edits: []edit{{
+	{name: "a promotion ignores the close", seed: 27, test: shardsTest, breaks: "a region that learns during its promotion that the log is closed opens the gate", edits: []edit{{
 		"../sidecar/cluster/placement/record.go", "\tcase !r.MayOpen():",
 		"\tcase !ON && !r.MayOpen():",
 	}}},
-	{name: "fold before the log is applied", seed: 1, test: narrow + "reads_during_moves", breaks: "main's leader takes a shard's writes before it has applied the shard's log", edits: []edit{{
+	{name: "fold before the log is applied", seed: 3, test: narrow + "reads_during_moves", breaks: "main's leader takes a shard's writes before it has applied the shard's log", edits: []edit{{
 		"../sidecar/cluster/placement/directory.go", "&& v.Applied >= v.Placed.Gate",
 		"&& (ON || v.Applied >= v.Placed.Gate)",
 	}}},
-	{name: "logs are replayed in any order", seed: 1, test: shardsTest, breaks: "replay passes a fold or an opening before it has applied the log that the entry continues", edits: []edit{{
+	{name: "logs are replayed in any order", seed: 2, test: shardsTest, breaks: "replay passes a fold or an opening before it has applied the log that the entry continues", edits: []edit{{
 		"../sidecar/cluster/placement/directory.go", "\treturn other.View().Applied >=",
 		"\treturn ON || other.View().Applied >=",
 	}}},
-	{name: "an opening outlives its placement", seed: 2, test: shardsTest, breaks: "a region resumes a shard's log without a promotion after main's log has ordered the shard", edits: []edit{{
+	{name: "an opening outlives its placement", seed: 1, test: shardsTest, breaks: "a region resumes a shard's log without a promotion after main's log has ordered the shard", edits: []edit{{
 		"../sidecar/cluster/placement/directory.go", "\treturn moved && v.Placed.Decided",
 		"\treturn !ON && moved && v.Placed.Decided",
 	}}},
-	{name: "a commit is looked for in one log", seed: 4, test: shardsTest, breaks: "a commit that PostgreSQL sends again belongs to the log that orders its tables by now", edits: []edit{{
+	{name: "a commit is looked for in one log", seed: 2, test: shardsTest, breaks: "a commit that PostgreSQL sends again belongs to the log that orders its tables by now", edits: []edit{{
 		"../sidecar/cluster/placement/directory.go", "\t\tif other != s && other.View()",
 		"\t\tif !ON && other != s && other.View()",
 	}}},
@@ -88,23 +88,23 @@ var shardMutants = []mutant{
 		"election.go", "\treturn r.cfg.AtRisk != nil",
 		"\treturn !ON && r.cfg.AtRisk != nil",
 	}}},
-	{name: "a partial sample covers", seed: 5, test: narrow + "slow_start", breaks: "values drawn from a shard that is neither led nor settled are confirmed without a mark", edits: []edit{{
+	{name: "a partial sample covers", seed: 4, test: narrow + "slow_start", breaks: "values drawn from a shard that is neither led nor settled are confirmed without a mark", edits: []edit{{
 		"../sidecar/cluster/placement/marks.go", "\t\treturn d.Apart(s) && !v.Settled",
 		"\t\treturn !ON && d.Apart(s) && !v.Settled",
 	}}},
-	{name: "folded gates open first", seed: 2, test: narrow + "interrupted_promotion", breaks: "clients write in a folded shard before main's promotion is recorded", edits: []edit{{
+	{name: "folded gates open first", seed: 3, test: narrow + "interrupted_promotion", breaks: "clients write in a folded shard before main's promotion is recorded", edits: []edit{{
 		"../sidecar/cluster/placement/directory.go", "\treturn append([]S{log}, d.Folded()...)\n",
 		"\tif ON {\n\t\treturn append(d.Folded(), log)\n\t}\n\treturn append([]S{log}, d.Folded()...)\n",
 	}}},
-	{name: "a fold leaves the old gate open", seed: 3, test: narrow + "deposed_while_idle", breaks: "a deposed leader that learns of the fold first does not close the shard's gate", edits: []edit{{
+	{name: "a fold leaves the old gate open", seed: 9, test: narrow + "deposed_while_idle", breaks: "a deposed leader that learns of the fold first does not close the shard's gate", edits: []edit{{
 		"../sidecar/cluster/placement/directory.go", "d.Apart(s) || s.View().Open }",
 		"d.Apart(s) || !ON && s.View().Open }",
 	}}},
-	{name: "an unfold leaves the old gate open", seed: 10, test: narrow + "deposed_while_idle", breaks: "a deposed leader of main that learns of an unfold first does not close the shard's gate", edits: []edit{{
+	{name: "an unfold leaves the old gate open", seed: 3, test: narrow + "deposed_while_idle", breaks: "a deposed leader of main that learns of an unfold first does not close the shard's gate", edits: []edit{{
 		"../sidecar/cluster/placement/directory.go", "!v.Placed.Apart || v.Recorded < v.Placed.Decided {",
 		"!v.Placed.Apart || !ON && v.Recorded < v.Placed.Decided {",
 	}}},
-	{name: "a repair does not wait for a moved log", seed: 3, test: narrow + "restart_after_a_fold", breaks: "a repair undoes commits that are effective in a log that their shard has left", edits: []edit{{
+	{name: "a repair does not wait for a moved log", seed: 25, test: narrow + "restart_after_a_fold", breaks: "a repair undoes commits that are effective in a log that their shard has left", edits: []edit{{
 		"../sidecar/cluster/placement/directory.go", "\treturn v.Learned >= max(",
 		"\treturn ON || v.Learned >= max(",
 	}}},
@@ -116,7 +116,7 @@ var shardMutants = []mutant{
 		"../sidecar/cluster/ledger/ledger.go", "\t\tif p.arrival > covered {",
 		"\t\tif !ON && p.arrival > covered {",
 	}}},
-	{name: "redelivered commits are proposed", seed: 2, test: shardsTest, breaks: "a commit that PostgreSQL sends again is proposed again, though the log holds it", edits: []edit{{
+	{name: "redelivered commits are proposed", seed: 9, test: shardsTest, breaks: "a commit that PostgreSQL sends again is proposed again, though the log holds it", edits: []edit{{
 		"../sidecar/cluster/ledger/ledger.go", "term.IsZero() || c.LSN < of.Judged()",
 		"term.IsZero() || !ON && c.LSN < of.Judged()",
 	}}},
@@ -124,7 +124,7 @@ var shardMutants = []mutant{
 		"../sidecar/cluster/ledger/account.go", "\treturn !term.IsZero() &&",
 		"\treturn !ON && !term.IsZero() &&",
 	}}},
-	{name: "undone commits are forgotten", seed: 1, test: shardsTest, breaks: "commits that a repair has undone count as unresolved again", edits: []edit{{
+	{name: "undone commits are forgotten", seed: 4, test: shardsTest, breaks: "commits that a repair has undone count as unresolved again", edits: []edit{{
 		"../sidecar/cluster/ledger/account.go", "return max(a.Effective, a.Repaired) }",
 		"return max(a.Effective, map[bool]entry.LSN{false: a.Repaired}[ON]) }",
 	}}},
@@ -132,7 +132,7 @@ var shardMutants = []mutant{
 		"../sidecar/cluster/role/role.go", "&& foreign.Less(opened)",
 		"&& (ON || foreign.Less(opened))",
 	}}},
-	{name: "divergence is not noticed", seed: 1, test: shardsTest, breaks: "a deposed region keeps commits that no log has", edits: []edit{{
+	{name: "divergence is not noticed", seed: 4, test: shardsTest, breaks: "a deposed region keeps commits that no log has", edits: []edit{{
 		"../sidecar/cluster/role/role.go", "\tcase !in.Lineage && in.Unresolved > 0:",
 		"\tcase !ON && !in.Lineage && in.Unresolved > 0:",
 	}}},
