@@ -74,4 +74,16 @@ var mutantsOfSuccession = []mutant{
 		edits:  []edit{{"paxosgroup/acceptor.go", "e.Slot == prefix+1 && e.Slot <= m.Chosen {", "!ON && e.Slot == prefix+1 && e.Slot <= m.Chosen {"}},
 		tests:  []string{"paxosgroup TestAFollowerThatIsFullStillTakesItsGap"},
 	},
+	{
+		name:   "each group has its whole window",
+		breaks: "twenty busy shards hold twenty windows in the memory of the leader and of each follower",
+		edits:  []edit{{"paxosgroup/sharing.go", " && r.cfg.Siblings != nil\n", " && r.cfg.Siblings != nil && !ON\n"}},
+		tests:  []string{"paxosgroup TestGroupsShareTheirWindows"},
+	},
+	{
+		name:   "the log's queue has one buffer",
+		breaks: "what waits for the disk takes several times its size in memory",
+		edits:  []edit{{"paxosgroup/slotlog/log.go", "\tmost := l.bufferBytes()\n", "\tmost := l.bufferBytes()\n\tif ON {\n\t\tmost = segmentBytesMax\n\t}\n"}},
+		tests:  []string{"paxosgroup/slotlog TestLongQueue"},
+	},
 }
