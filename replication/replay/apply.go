@@ -521,7 +521,7 @@ func (a *applier) keep(v entry.Value, r *run) entry.Value {
 // sendFull sends the run of a table when it has reached its limits.
 func (a *applier) sendFull(t *target) error {
 	switch {
-	case len(a.arena) >= 4*runBytesMax: // only this empties it
+	case len(a.arena) >= 4*runBytesMax, len(a.dirty) == 1 && t.run.full(): // only this empties the arena
 		return a.sendRuns()
 	case t.run.full():
 		return a.sendRun(t)

@@ -113,7 +113,7 @@ func (s *Shard) Learn(ctx context.Context) error {
 	reader := shardlog.NewReader(s.group, s.view.learned+1)
 	s.mu.Unlock()
 	for {
-		batch, err := reader.Next(ctx, 4<<20)
+		batch, err := reader.Next(ctx, shardlog.SmallReadBytes)
 		if err != nil {
 			return endOf(ctx, fmt.Errorf("learn from slot %d: %w", reader.Position(), err))
 		}

@@ -197,7 +197,7 @@ func (r *replayer) handOver(s *step) {
 	}
 	var rest []replay.Body
 	applied := run.pieces[:run.given]
-	err := shardlog.FragmentEntries(r.shard.group, s.Delivered, s.tx.Payload, func(d paxosgroup.Delivered, p entry.Payload) error {
+	err := shardlog.FragmentEntries(shardlog.SmallReads{Log: r.shard.group}, s.Delivered, s.tx.Payload, func(d paxosgroup.Delivered, p entry.Payload) error {
 		switch {
 		case len(applied) == 0:
 			rest = append(rest, r.bodyAt(d.Slot, entry.BodyBytesMax))

@@ -17,7 +17,7 @@ func (se *Session) transaction(d paxosgroup.Delivered) (*replay.Transaction, err
 	if se.set.stoppages.Skips(se.database.Incarnation(), se.shard.stops.StopKey(), d.Slot) {
 		return nil, nil
 	}
-	tx, err := shardlog.ReplayTransaction(se.group, d, entry.DatabaseOf(d.Entry.Payload))
+	tx, err := shardlog.ReplayTransaction(shardlog.SmallReads{Log: se.group}, d, entry.DatabaseOf(d.Entry.Payload))
 	if tx == nil || tx.Payload.Type == entry.TypePlacement && !se.shard.IsMain() && !se.openedElsewhere(tx.Payload.Placement) {
 		return nil, err
 	}

@@ -107,7 +107,7 @@ func (s *Shard) learnShards(ctx context.Context) bool {
 func (set *Set) learnPlacements(ctx context.Context) error {
 	reader := shardlog.NewReader(set.main.group, set.main.group.Status().Base+1)
 	for {
-		batch, err := reader.Next(ctx, 4<<20)
+		batch, err := reader.Next(ctx, shardlog.SmallReadBytes)
 		if cut, ok := errors.AsType[*shardlog.TruncatedError](err); ok {
 			reader = shardlog.NewReader(set.main.group, cut.Base+1)
 			continue

@@ -20,10 +20,11 @@ const logRowsMax = 20_000
 // logRows reads the judged entries from next on, and advances next.
 func logRows(s *shard.Shard, db entry.Database, next *logEnd) ([]catalog.LogRow, error) {
 	learned := s.Snapshot().Learned
+	log := shardlog.SmallReads{Log: s.Group()}
 	var rows []catalog.LogRow
-	describe := describer{log: s.Group(), database: db, reader: entry.NewReader(s.Commits().Relations())}
+	describe := describer{log: log, database: db, reader: entry.NewReader(s.Commits().Relations())}
 	for next.next <= learned && len(rows) < logRowsMax {
-		batch, err := s.Group().Read(next.next, 4<<20)
+		batch, err := log.Read(next.next, shardlog.SmallReadBytes)
 		if errors.Is(err, runner.ErrCompacted) { // truncated before it could be shown
 			next.skip(s.Group().Status().Base + 1)
 			continue

@@ -12,6 +12,17 @@ type Log interface {
 	Read(from paxosgroup.Slot, maxBytes int) ([]paxosgroup.Delivered, error)
 }
 
+// SmallReadBytes is how much to read at a time where all shards or databases may do that at once.
+const SmallReadBytes = 256 << 10
+
+// SmallReads is a Log that returns SmallReadBytes at most, or one entry.
+type SmallReads struct{ Log Log }
+
+// Read implements Log.
+func (s SmallReads) Read(from paxosgroup.Slot, maxBytes int) ([]paxosgroup.Delivered, error) {
+	return s.Log.Read(from, min(maxBytes, SmallReadBytes))
+}
+
 // Fragments yields the bodies of a large transaction in order. It reads them from the
 // log, where they precede the commit entry in the same term.
 func Fragments(log Log, commit paxosgroup.Delivered, c entry.Payload, yield func(body []byte) error) error {
