@@ -62,6 +62,14 @@ func HoldLogins(ctx context.Context, conn *pgx.Conn, database string) (release f
 	return release, nil
 }
 
+// TryHoldLogins is HoldLogins until the end of a transaction. It does not wait, and reports false if it would have to.
+func TryHoldLogins(ctx context.Context, tx pgx.Tx, database string) (held bool, err error) {
+	if err := tx.QueryRow(ctx, "SELECT pg_catalog.pg_try_advisory_xact_lock_shared("+ajarLock(database)+")").Scan(&held); err != nil {
+		return false, fmt.Errorf("look for the sidecar's logins to database %s: %w", database, err)
+	}
+	return held, nil
+}
+
 // HasSetting returns an SQL condition on the row d of pg_database: the database has a setting for all roles.
 func HasSetting(name string) string {
 	return `EXISTS (SELECT FROM pg_catalog.pg_db_role_setting s, pg_catalog.unnest(s.setconfig) v
@@ -168,7 +176,8 @@ func (d ajarDoor) awaitWriter(ctx context.Context) error {
 }
 
 // open leaves a transaction whose commit closes the database again. Its locks keep others from changing the database
-// meanwhile. open changes nothing if the database is open, or if the sidecar has closed it too.
+// meanwhile. open changes nothing if the database is open, or if the sidecar has closed it too. If that transaction
+// fails, the database stays ajar until the sidecar's vetting finds it.
 func (d ajarDoor) open(ctx context.Context) error {
 	// ALTER DATABASE without options only locks the row in pg_database. Unlike FOR UPDATE, it takes its locks in the same
 	// order as any other ALTER DATABASE.

@@ -26,6 +26,7 @@ func TestClosedDatabases(t *testing.T) {
 	c.scenario(t, "the usual scripts drop a database", usualScriptsDrop)
 	c.scenario(t, "a database is opened just after its sessions were ended", openedAfterSessionsEnded)
 	c.scenario(t, "a closed database is altered while the sidecar enters it", alteredBesideALogin)
+	c.scenario(t, "a login that fails leaves no database ajar", abandonedByALogin)
 	c.scenario(t, "a transaction that closes a database stays whole", closingTransactionStaysWhole)
 	c.scenario(t, "a closed database stays closed and whole", closedDatabaseStaysWhole)
 }
@@ -137,6 +138,33 @@ func alteredBesideALogin(t *testing.T, c *Cluster) {
 		}
 	}
 	c.awaitIn("staging", "SELECT current_setting('work_mem')", "5MB", c.Names...)
+}
+
+// The test makes a login as the sidecar does, whose session ends before it has closed the database again.
+func abandonedByALogin(t *testing.T, c *Cluster) {
+	const door = "SELECT concat_ws(' ', datallowconn, datconnlimit) FROM pg_database WHERE datname = 'staging'"
+	leader := c.Leader()
+	owner := keeperOfStaging(t, c, leader)
+	postgrestest.Exec(t, owner, "ALTER DATABASE staging ALLOW_CONNECTIONS false")
+	for _, region := range []string{leader, c.Others(leader)[0]} {
+		c.awaitIn("postgres", door, "f -1", region)
+		cfg, err := pgconn.ParseConfig(c.DSN(region))
+		if err != nil {
+			t.Fatal(err)
+		}
+		cfg.Database, cfg.RuntimeParams["synchronous_commit"] = "staging", "local"
+		err = pgsession.RunAjar(t.Context(), cfg, "abandons", func() error {
+			_, err := queryIn[bool](t.Context(), c.maintenanceDSN(region),
+				"SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE application_name = 'abandons'")
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.awaitIn("postgres", door, "f -1", region)
+	}
+	postgrestest.Exec(t, owner, "ALTER DATABASE staging ALLOW_CONNECTIONS true")
+	c.awaitIn("postgres", door, "t -1", c.Names...)
 }
 
 // The leader ends the session of such a transaction, because its locks are in the way.

@@ -202,12 +202,17 @@ func (db *Server) open(ctx context.Context, tx pgx.Tx) error {
 	if err != nil {
 		return err
 	}
+	return db.restore(ctx, tx, d, !d.ownerClosed)
+}
+
+// restore puts the operator's connection limit in effect again, and opens or closes the database.
+func (db *Server) restore(ctx context.Context, tx pgx.Tx, d doorway, open bool) error {
 	if d.ajar {
 		if _, err := tx.Exec(ctx, "ALTER DATABASE "+quoted(db.base.Database)+" RESET "+limitSetting); err != nil {
 			return err
 		}
 	}
-	_, err = tx.Exec(ctx, fmt.Sprintf("ALTER DATABASE %s ALLOW_CONNECTIONS %t CONNECTION LIMIT %d", quoted(db.base.Database), !d.ownerClosed, d.limit))
+	_, err := tx.Exec(ctx, fmt.Sprintf("ALTER DATABASE %s ALLOW_CONNECTIONS %t CONNECTION LIMIT %d", quoted(db.base.Database), open, d.limit))
 	return err
 }
 

@@ -14,6 +14,7 @@ import (
 	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
 	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/tick"
 )
 
 // The sidecar must be able to enter each further database at any time, or the region stops for all of them. So the
@@ -107,6 +108,9 @@ func (s *Set) vetAccess(ctx context.Context, first *catalog.Committed, v *survey
 		if !v.IsFurther(p.OID) {
 			continue
 		}
+		if p.Ajar {
+			wake(s.ajar)
+		}
 		if p.Ajar && p.Marked && len(v.waiting) > 0 { // the sidecar's login is about to close it again, whatever a client has set
 			if _, err := first.EndWaitingWriter(ctx, v.waiting, p); err != nil {
 				return fmt.Errorf("end a command on database %s, which the sidecar is entering: %w", p.Name, err)
@@ -131,6 +135,31 @@ func (s *Set) vetAccess(ctx context.Context, first *catalog.Committed, v *survey
 		}
 	}
 	return nil
+}
+
+// ajarPause is how long a login has to close a database itself, and the pause between two looks after that.
+const ajarPause = time.Second
+
+// closeLeftAjar closes the databases that logins have left ajar, until ctx ends.
+func (s *Set) closeLeftAjar(ctx context.Context) {
+	for logged := ""; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.ajar:
+		}
+		if tick.Sleep(ctx, ajarPause) != nil {
+			return
+		}
+		inUse, err := s.cfg.Server.CloseLeftAjar(ctx)
+		if inUse || err != nil {
+			wake(s.ajar)
+		}
+		if err != nil && ctx.Err() == nil && !catalog.IsLocked(err) && err.Error() != logged {
+			logged = err.Error()
+			s.cfg.Logger.Warn("cannot restore the connection limit of a database, retrying", "err", err)
+		}
+	}
 }
 
 // markClosed is catalog.MarkClosed also beside a waiting commit that has changed the database or its settings, which can

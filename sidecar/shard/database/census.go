@@ -232,9 +232,11 @@ func (s *Set) putAside(ctx context.Context, conn *pgx.Conn, name string, oid uin
 	return s.cfg.Server.Rename(ctx, conn, name, prefix+strconv.FormatUint(uint64(oid), 10))
 }
 
-func (s *Set) wantTidy() {
+func (s *Set) wantTidy() { wake(s.untidy) }
+
+func wake(worker chan<- struct{}) {
 	select {
-	case s.untidy <- struct{}{}:
+	case worker <- struct{}{}:
 	default:
 	}
 }

@@ -96,6 +96,7 @@ type Set struct {
 	ended      context.Context             // is cancelled by that error, or when the connection ends otherwise
 	end        context.CancelFunc
 	untidy     chan struct{} // holds a token when a database was put aside
+	ajar       chan struct{} // holds a token when a further database was seen ajar
 	local      *nameFile     // the databases that stay in this region although their names do not say so
 	unanswered *nameFile     // see Arrival
 	due        vetDue
@@ -126,7 +127,7 @@ func NewSet(cfg Config) *Set {
 	return &Set{
 		ended: ended, end: end,
 		cfg: cfg, mu: cfg.Monitor, instance: pgserver.InstanceName(cfg.Incarnation), local: loadLocal(cfg.DataDir, cfg.Logger), unanswered: loadUnanswered(cfg.DataDir, cfg.Logger),
-		failed: make(chan error, 1), untidy: make(chan struct{}, 1), changing: make(chan struct{}, 1), guarding: make(chan struct{}, 1),
+		failed: make(chan error, 1), untidy: make(chan struct{}, 1), ajar: make(chan struct{}, 1), changing: make(chan struct{}, 1), guarding: make(chan struct{}, 1),
 		releases: make(map[entry.Database]*release), unvetted: make(map[entry.Database]string), arriving: make(map[string]int), arrivals: make(map[string]*Arrival),
 	}
 }
@@ -250,6 +251,7 @@ func (s *Set) Run(ctx context.Context) error {
 	s.unlock()
 	background.Go(func() { s.takeBackReleased(ctx) })
 	background.Go(func() { s.tidy(ctx) })
+	background.Go(func() { s.closeLeftAjar(ctx) })
 	select {
 	case <-ctx.Done():
 		return nil
