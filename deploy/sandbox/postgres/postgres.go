@@ -16,6 +16,7 @@ import (
 	"os/user"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
@@ -408,18 +409,15 @@ func stoppedOrGone(pid int) bool {
 // waitFor waits until all of pids are as asked.
 func waitFor(ctx context.Context, pids []int, as func(pid int) bool, complaint string) error {
 	for {
-		left := 0
-		for _, p := range pids {
-			if !as(p) {
-				left++
-			}
+		for len(pids) > 0 && as(pids[0]) { // to look at thousands each time would keep a processor busy
+			pids = pids[1:]
 		}
-		if left == 0 {
+		if len(pids) == 0 {
 			return nil
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("%d postgres processes %s: %w", left, complaint, ctx.Err())
+			return fmt.Errorf("%d postgres processes %s: %w", len(slices.DeleteFunc(slices.Clone(pids), as)), complaint, ctx.Err())
 		case <-time.After(5 * time.Millisecond):
 		}
 	}
