@@ -36,8 +36,11 @@ const (
 	// PrefixBytesMax is the most that a Visitor may ask for of one record.
 	PrefixBytesMax = 4096
 
+	// readBytesMax is the largest amount read at once. Each database has a Reader, and the driver's buffer
+	// for the answer is the next power of two.
+	readBytesMax = 1<<20 - 8<<10
+
 	readStatement  = "quorate_wal"
-	readBytesMax   = 4 << 20 // largest amount read at once
 	infoSwitch     = 0x40
 	pageHeader     = 24
 	pageHeaderLong = 40 // of a segment's first page
