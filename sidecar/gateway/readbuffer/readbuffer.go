@@ -4,6 +4,7 @@ package readbuffer
 import (
 	"io"
 	"sync"
+	"sync/atomic"
 
 	"quorate/sidecar/gateway/tracker"
 )
@@ -11,10 +12,17 @@ import (
 const (
 	// SmallBytes is the memory of each direction of an idle session.
 	SmallBytes = 2 << 10
-	largeBytes = 2 * tracker.WholeMax // while more arrives
+	// largeBytes is that while more arrives. It is a little below a power of two, so that what was read
+	// still fits a buffer of that size as a message to another region.
+	largeBytes = 2*tracker.WholeMax - 64
+	// largeKeptMax is how many streams may keep a large buffer although it was not filled. That saves a busy
+	// session a read for each answer, but an idle one would keep the memory for good.
+	largeKeptMax = 256
 )
 
 var largeBuffers = sync.Pool{New: func() any { b := make([]byte, largeBytes); return &b }}
+
+var largeInUse atomic.Int64
 
 // Buffer reads a stream into little memory while little arrives.
 type Buffer struct {
@@ -28,10 +36,11 @@ type Buffer struct {
 // Read reads what is there. The result is valid until the next call.
 func (b *Buffer) Read(r io.Reader) ([]byte, error) {
 	switch {
-	case b.large != nil && b.filled < SmallBytes && len(b.rest) == 0:
+	case b.large != nil && len(b.rest) == 0 && (b.filled < SmallBytes || b.filled < largeBytes && largeInUse.Load() > largeKeptMax):
 		b.Release()
 	case b.large == nil && b.filled == SmallBytes:
 		b.large = largeBuffers.Get().(*[]byte)
+		largeInUse.Add(1)
 	}
 	into := b.bytes()
 	kept := copy(into, b.rest)
@@ -62,6 +71,7 @@ func (b *Buffer) Keep(rest []byte) { b.rest = rest }
 func (b *Buffer) Release() {
 	if b.large != nil {
 		largeBuffers.Put(b.large)
+		largeInUse.Add(-1)
 		b.large = nil
 	}
 }

@@ -125,6 +125,7 @@ type remoteConn struct {
 // Read implements io.Reader.
 func (c *remoteConn) Read(b []byte) (int, error) {
 	for len(c.rest) == 0 {
+		c.rest = nil // or an idle session would keep its last message in memory
 		if err := c.receive(); err != nil {
 			return 0, err
 		}
