@@ -25,8 +25,9 @@ const (
 	// A round of the link has a good spell, and then a bad one if the case has those.
 	goodSpell, badSpell = 5500 * time.Millisecond, 2500 * time.Millisecond
 
-	photoBytes   = 52_000
-	photoWriters = 12
+	photoBytes = 52_000
+	// photoWritersMin is raised to a writer for each Mbit/s, so that the time of a commit does not limit the rate.
+	photoWritersMin = 12
 	// lagFloor is a lag that meets the target whatever the standby's is.
 	lagFloor = time.Second
 )
@@ -91,13 +92,14 @@ func (b *bench) catchUp(ctx context.Context) error {
 		of     [2]progress
 	}{{"spells_5mbit_rows", 5, true, rows}, {"10mbit_rows", 10, false, rows}, {"50mbit_log", 50, false, logs}} {
 		var lags [2]time.Duration
+		var written [2]float64
 		for i, one := range both {
-			var written float64
-			if lags[i], written, err = lagUnderPhotos(ctx, one, c.of[i], c.mbit, rounds, c.spells); err != nil {
+			if lags[i], written[i], err = lagUnderPhotos(ctx, one, c.of[i], c.mbit, rounds, c.spells); err != nil {
 				return fmt.Errorf("%s: %w", c.name, err)
 			}
-			b.report.note("catchup_%s: %s took %.1f Mbit/s", c.name, []string{"Quorate", "the peer"}[i], written)
 		}
+		b.report.add(figure{name: "catchup_" + c.name + "_written", quorate: written[0], peer: float64(c.mbit), unit: "Mbit/s", target: ">=0.95",
+			peerIs: fmt.Sprintf("the pace; the standby's primary took %.1f", written[1])})
 		b.report.add(figure{name: "catchup_" + c.name, quorate: lags[0].Seconds(), peer: lags[1].Seconds(), unit: "s", peerIs: "a physical standby",
 			target: fmt.Sprintf("<=%.2f", max(2, lagFloor.Seconds()/lags[1].Seconds()))})
 		b.progress("%s: load average %s", c.name, loadAverage())
@@ -111,9 +113,10 @@ func lagUnderPhotos(ctx context.Context, one linked, of progress, mbit, rounds i
 	began := time.Now()
 	writing, stop := context.WithCancel(ctx)
 	var writers errgroup.Group
-	every := time.Duration(photoWriters*photoBytes*8/mbit) * time.Microsecond
-	for i := range photoWriters {
-		writers.Go(func() error { return writePhotos(ctx, writing, one.dsn, i, every, &photos) })
+	count := max(photoWritersMin, mbit)
+	every := time.Duration(count*photoBytes*8/mbit) * time.Microsecond
+	for i := range count {
+		writers.Go(func() error { return writePhotos(ctx, writing, one.dsn, i, count, every, &photos) })
 	}
 	defer func() {
 		stop()
@@ -160,13 +163,13 @@ func lagUnderPhotos(ctx context.Context, one linked, of progress, mbit, rounds i
 }
 
 // writePhotos replaces some rows with random bytes at a steady pace, until writing ends.
-func writePhotos(ctx, writing context.Context, dsn string, writer int, every time.Duration, photos *atomic.Int64) error {
+func writePhotos(ctx, writing context.Context, dsn string, writer, writers int, every time.Duration, photos *atomic.Int64) error {
 	conn, err := pgx.Connect(ctx, dsn)
 	if err != nil {
 		return err
 	}
 	defer conn.Close(context.WithoutCancel(ctx))
-	photo, next := make([]byte, photoBytes), time.Now().Add(every*time.Duration(writer)/photoWriters)
+	photo, next := make([]byte, photoBytes), time.Now().Add(every*time.Duration(writer)/time.Duration(writers))
 	for turn := 0; tick.Sleep(writing, time.Until(next)) == nil && writing.Err() == nil; turn, next = turn+1, next.Add(every) {
 		rand.Read(photo)
 		_, err := conn.Exec(ctx, "INSERT INTO photos VALUES ($1, nextval('turns'), $2) ON CONFLICT (id) DO UPDATE SET turn = excluded.turn, body = excluded.body", 4*writer+turn%4, photo)
