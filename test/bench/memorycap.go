@@ -18,12 +18,8 @@ import (
 	"quorate/deploy/sandbox"
 )
 
-// The additions of the manual to memoryLoadMax, in MiB.
-const (
-	memoryOfFeed    = 128
-	memoryOfShard   = 4
-	memoryOfSession = 1.0 / 16
-)
+// memoryOfFeed is the manual's addition to memoryLoadMax, in MiB.
+const memoryOfFeed = 128
 
 var cappedCases = flag.String("memory-cases", "", "part memorycap: only the cases whose name matches")
 
@@ -43,11 +39,11 @@ func (b *bench) memoryCap(ctx context.Context) error {
 	}
 	var errs []error
 	for _, c := range []cappedCase{
-		{"20_shards", memoryLoadMax + cappedShards*memoryOfShard, false, writeInShards},
+		{"20_shards", memoryLoadMax, false, writeInShards},
 		{"16_databases", memoryLoadMax, false, writeInDatabases},
 		{"stalled_slot", memoryLoadMax, false, stallSlot},
 		{"stalled_feed", memoryLoadMax + memoryOfFeed, true, stallFeed},
-		{"2000_clients", memoryLoadMax + crowdClients*memoryOfSession, false, reconnectCrowd},
+		{"2000_clients", memoryLoadMax, false, reconnectCrowd},
 	} {
 		if !only.MatchString(c.name) {
 			continue
