@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strconv"
 
 	"golang.org/x/sys/unix"
@@ -18,8 +17,9 @@ import (
 // cores measures throughput with the leader alone on one core, and the other regions, the
 // relays and the clients on the others: in production regions do not share cores.
 func (b *bench) cores(ctx context.Context) (err error) {
-	if runtime.NumCPU() < 2 {
-		return errors.New("this needs two cores")
+	split, err := splitCores()
+	if err != nil {
+		return err
 	}
 	both, ours, peer, err := b.startBoth(ctx, filepath.Join(b.dir, "cores"), "cores", sandbox.WANNone, 0)
 	if err != nil {
@@ -27,35 +27,14 @@ func (b *bench) cores(ctx context.Context) (err error) {
 	}
 	defer peer.stop()
 	defer ours.stop()
-	var all, rest, one unix.CPUSet
-	if err := unix.SchedGetaffinity(0, &all); err != nil {
-		return fmt.Errorf("read on which cores this process runs: %w", err)
-	}
-	rest = all
-	for cpu := range len(all) * 64 {
-		if all.IsSet(cpu) {
-			one.Set(cpu)
-			rest.Clear(cpu)
-			break
-		}
-	}
-	defer func() { err = errors.Join(err, pin(os.Getpid(), &all)) }()
-	if err := pin(os.Getpid(), &rest); err != nil { // pgbench inherits it
+	defer func() { err = errors.Join(err, pin(os.Getpid(), &split.all)) }()
+	if err := ours.pinRegions(ctx, &split.one, &split.rest); err != nil {
 		return err
 	}
-	for _, r := range ours.Status(ctx).Regions {
-		set := &rest
-		if r.Region == first {
-			set = &one
-		}
-		if err := errors.Join(pin(r.SidecarPID, set), pin(r.PostgresPID, set)); err != nil {
-			return err
-		}
-	}
 	for i, s := range peer.servers() {
-		set := &rest
+		set := &split.rest
 		if i == 0 {
-			set = &one
+			set = &split.one
 		}
 		if pid, ok := s.Running(); ok {
 			if err := pin(pid, set); err != nil {
@@ -64,6 +43,48 @@ func (b *bench) cores(ctx context.Context) (err error) {
 		}
 	}
 	return b.scaling(ctx, "cores", both)
+}
+
+// coreSplit divides the cores that this process may use.
+type coreSplit struct{ all, one, rest unix.CPUSet }
+
+func splitCores() (s coreSplit, _ error) {
+	if err := unix.SchedGetaffinity(0, &s.all); err != nil {
+		return s, fmt.Errorf("read on which cores this process runs: %w", err)
+	}
+	if s.all.Count() < 2 {
+		return s, errors.New("this needs two cores")
+	}
+	s.rest = s.all
+	for cpu := 0; s.one.Count() == 0; cpu++ {
+		if s.all.IsSet(cpu) {
+			s.one.Set(cpu)
+			s.rest.Clear(cpu)
+		}
+	}
+	return s, nil
+}
+
+// pinRegions gives the first region some cores, and others to all other regions and to this process, with its relays and clients.
+func (c *quorateCluster) pinRegions(ctx context.Context, ofFirst, ofOthers *unix.CPUSet) error {
+	if err := pin(os.Getpid(), ofOthers); err != nil {
+		return err
+	}
+	for _, r := range c.Status(ctx).Regions {
+		set := ofOthers
+		if r.Region == first {
+			set = ofFirst
+		}
+		for _, pid := range []int{r.SidecarPID, r.PostgresPID} {
+			if pid == 0 { // it was killed
+				continue
+			}
+			if err := pin(pid, set); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // pin has a process, its children and all that they start run on some cores only.

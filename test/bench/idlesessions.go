@@ -93,15 +93,9 @@ func killBesideIdle(ctx context.Context, c *quorateCluster, dsn string, idle int
 	if err := errors.Join(write(), c.settle(ctx)); err != nil {
 		return 0, 0, err
 	}
-	// The pause includes the end of the killed sessions, which takes the processors that all regions share.
-	at := time.Now()
-	if err := c.Kill(ctx, first, sandbox.Both); err != nil {
+	if pause, err = pauseAtKill(ctx, c, write); err != nil {
 		return 0, 0, err
 	}
-	if err := write(); err != nil {
-		return 0, 0, fmt.Errorf("the active client: %w", err)
-	}
-	pause = time.Since(at)
 	var lost atomic.Int64
 	err = each(func(i int) error {
 		if conns[i].Ping(ctx) != nil {
@@ -110,4 +104,29 @@ func killBesideIdle(ctx context.Context, c *quorateCluster, dsn string, idle int
 		return ctx.Err()
 	})
 	return pause, int(lost.Load()), err
+}
+
+// pauseAtKill kills the leader, and returns the longest time between two writes of a client that keeps writing.
+// The leader has a core of its own meanwhile. The end of 2 000 processes takes seconds of processor time,
+// which a machine that fails does not take from the other regions.
+func pauseAtKill(ctx context.Context, c *quorateCluster, write func() error) (pause time.Duration, err error) {
+	split, err := splitCores()
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, c.pinRegions(ctx, &split.all, &split.all)) }()
+	if err := c.pinRegions(ctx, &split.one, &split.rest); err != nil {
+		return 0, err
+	}
+	last := time.Now()
+	killed := make(chan error, 1)
+	go func() { killed <- c.Kill(ctx, first, sandbox.Both) }()
+	for dead := false; !dead; sleep(ctx, beatInterval) {
+		dead = len(killed) > 0
+		if err := write(); err != nil {
+			return 0, errors.Join(fmt.Errorf("the active client: %w", err), <-killed)
+		}
+		pause, last = max(pause, time.Since(last)), time.Now()
+	}
+	return pause, <-killed
 }
