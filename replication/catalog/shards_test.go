@@ -58,7 +58,7 @@ func TestShards(t *testing.T) {
 	before := query[string](t, own, "SELECT prosrc FROM pg_proc WHERE oid = 'quorate.pass(text, oid)'::regprocedure")
 
 	t.Run("one_shard_pays_nothing", func(t *testing.T) {
-		if strings.Contains(before, "quorate.wrote") {
+		if strings.Contains(before, "quorate.enter") {
 			t.Errorf("the fence of a cluster with one shard also looks after others:\n%s", before)
 		}
 	})

@@ -56,7 +56,7 @@ var mutantsOfShards = []mutant{
 	{
 		name:    "locks are not asked",
 		breaks:  "only a setting of the session says where a transaction has written",
-		objects: []edit{{"shards", "WHERE e.pid = pg_backend_pid() LIMIT 1", "WHERE false"}},
+		objects: []edit{{"shards", "WHERE e.pid = pg_backend_pid() AND", "WHERE false AND"}},
 		tests:   []string{"replication/catalog TestShards/reset_all_then_other_shard"},
 	},
 	{

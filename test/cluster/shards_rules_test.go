@@ -77,7 +77,7 @@ func TestRulesOfShards(t *testing.T) {
 		conn := c.Connect("r1")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		for _, sql := range []string{"BEGIN", "INSERT INTO eu.orders VALUES (1000)", "SET LOCAL quorate.wrote = 'main'", "INSERT INTO shared VALUES (1000)"} {
+		for _, sql := range []string{"BEGIN", "INSERT INTO eu.orders VALUES (1000)", "SET LOCAL backtrace_functions = quorate_passed", "INSERT INTO shared VALUES (1000)"} {
 			if _, err := conn.Exec(ctx, sql); err != nil {
 				t.Fatalf("%s: %v", sql, err)
 			}

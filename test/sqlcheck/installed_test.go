@@ -72,7 +72,7 @@ func TestInstalledSQL(t *testing.T) {
 }
 
 // generated is a condition on pg_proc p: the functions that make_fence, make_gate and make_tell_id create.
-const generated = `p.oid::regproc::text ~ '^quorate\.(check_fence|pass|quick_announce|quick_enter|tell_id)$|^quorate_fence\.(fence|fence_2|row_2)$'`
+const generated = `p.oid::regproc::text ~ '^quorate\.(check_fence|pass|quick_announce|quick_enter|tell_id)$|^quorate_fence\.(fence|fence_2|pass_2|row_2)$'`
 
 func requireGolden(t *testing.T, conn *pgx.Conn, name string) {
 	file := filepath.Join("testdata", name)

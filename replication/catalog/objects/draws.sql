@@ -20,8 +20,7 @@ DECLARE
 BEGIN
     INSERT INTO quorate.commit_check VALUES (log) RETURNING ctid, xmin INTO queued, writer;
     DELETE FROM quorate.commit_check c WHERE c.ctid OPERATOR(pg_catalog.=) queued;
-    noted := pg_catalog.set_config('quorate.watching', 'on', true) OPERATOR(pg_catalog.||)
-        CASE WHEN writer OPERATOR(pg_catalog.=) pg_catalog.pg_current_xact_id()::pg_catalog.xid THEN pg_catalog.set_config('quorate.final_log', log, true) END;
+    noted := CASE WHEN writer OPERATOR(pg_catalog.=) pg_catalog.pg_current_xact_id()::pg_catalog.xid THEN pg_catalog.set_config('quorate.final_log', log, true) END;
 END $$;
 
 -- own_sequences lists Quorate's sequences. It is declared immutable, so that a plan holds its result.
@@ -198,6 +197,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off 
 DECLARE
     queued tid;
 BEGIN
+    PERFORM set_config('quorate.watching', '', true);
     INSERT INTO quorate.commit_check VALUES ('') RETURNING ctid INTO queued;
     DELETE FROM quorate.commit_check c WHERE c.ctid = queued;
     RETURN current_setting('quorate.watching', true) = 'probed';
@@ -250,7 +250,6 @@ BEGIN
     ELSIF NOT quorate.draws_only_from(NEW.log) THEN
         PERFORM quorate.refuse_draws(NEW.log);
     END IF;
-    noted := pg_catalog.set_config('quorate.watching', '', true);
     GET DIAGNOSTICS context = PG_CONTEXT; -- a second line is of a routine, which may have that command
     IF pg_catalog.strpos(context, E'\n') OPERATOR(pg_catalog.>) 0
        OR pg_catalog.strpos(pg_catalog.lower(pg_catalog.current_query() COLLATE pg_catalog."C"), 'constraints') OPERATOR(pg_catalog.>) 0 THEN
@@ -261,7 +260,7 @@ BEGIN
         END IF;
     END IF;
     noted := pg_catalog.set_config('quorate.wrote', '', true) OPERATOR(pg_catalog.||)
-        CASE WHEN pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.=) 'quorate_passed' THEN pg_catalog.set_config('backtrace_functions', '', true) END;
+        CASE WHEN pg_catalog.starts_with(pg_catalog.current_setting('backtrace_functions'), 'quorate_passed') THEN pg_catalog.set_config('backtrace_functions', '', true) END;
     RETURN NULL;
 END $$;
 

@@ -151,7 +151,7 @@ BEGIN
         THEN pg_catalog.set_config('backtrace_functions', 'quorate_passed', true) END;
 END
 $pass$ $create$, quorate.shard(), look, CASE WHEN beside THEN format(
-    $beside$ELSIF (pg_catalog.current_setting('quorate.wrote', true) OPERATOR(pg_catalog.=) %1$L) IS NOT TRUE THEN
+    $beside$ELSIF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.<>) 'quorate_passed' THEN
         IF NOT quorate.quick_enter(%1$L, 1) THEN
             PERFORM quorate.enter(%1$L, command, relation);
         END IF;

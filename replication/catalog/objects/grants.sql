@@ -37,7 +37,7 @@ LANGUAGE sql STABLE AS $$
     SELECT p.grantee, pg_catalog.unnest(p.privileges::text[]) FROM (VALUES
         (0::oid, '{USAGE}', kind = 'SCHEMA'),
         (0, '{EXECUTE}', kind = 'FUNCTION' AND (schema <> 'quorate' OR name = ANY (quorate.public_functions()))),
-        (0, '{SELECT}', kind = 'TABLE' AND name ~ '^(clients|lag|log|log_holds|log_mark|problems|regions|shards|slots|status|open_view|gate_[0-9]+_view)$'),
+        (0, '{SELECT}', kind = 'TABLE' AND name ~ '^(clients|lag|log|log_holds|log_mark|problems|regions|shards|slots|status|open_view|gate_[0-9]+_view)$'), -- the last for the fences of 0.9
         (0, '{SELECT}', kind = 'SEQUENCE' AND name IN ('brake', 'opened', 'opened_below', 'reached')),
         ('pg_monitor'::pg_catalog.regrole, '{SELECT}', kind = 'TABLE' AND name = 'history'),
         (sidecar, '{SELECT}', kind = 'TABLE' AND name ~ '^(level|open|shard|slot_state|version|gate_[0-9]+)$'),

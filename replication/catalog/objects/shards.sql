@@ -37,17 +37,23 @@ CREATE OR REPLACE VIEW quorate.entered AS
       FROM pg_catalog.pg_locks l LEFT JOIN quorate.shard s ON s.number = l.objid::integer
      WHERE l.locktype = 'advisory' AND l.classid = 1903521650 AND l.objsubid = 2 AND l.database = (SELECT d.oid FROM pg_catalog.pg_database d WHERE d.datname = pg_catalog.current_database());
 
--- enter lets a transaction write in a shard, if it has written in no other log before. It
--- runs once for each transaction: then quorate.wrote names the log. ROLLBACK TO frees a
--- transaction that has undone its writes. A session may have reset the setting, so a
+-- enter lets a transaction write in a shard, if it has written in no other log before. It names the log in quorate.wrote.
+-- Any role can change that setting, so the fences go by a mark in backtrace_functions instead: see make_fence. The mark says
+-- that the transaction keeps the log's own gate open, and that its draws will be checked. ROLLBACK TO frees a
+-- transaction that has undone its writes. RESET ALL clears the mark, so a
 -- transaction with an id is recognised by a lock, too. A transaction that had its id
 -- before this region began to lead may not write: the log would refuse its commit.
 CREATE OR REPLACE FUNCTION quorate.enter(shard text, command text, relation oid DEFAULT 0) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+#variable_conflict use_variable
 DECLARE
-    log   text;
-    wrote text := nullif(current_setting('quorate.wrote', true), '');
-    xid   xid8;
+    mark   CONSTANT text := current_setting('backtrace_functions');
+    wrote  text := nullif(current_setting('quorate.wrote', true), '');
+    log    text;
+    number integer;
+    due    text; -- the mark of that log
+    again  boolean;
+    xid    xid8;
 BEGIN
     IF quorate.is_replay() THEN
         RETURN;
@@ -58,8 +64,11 @@ BEGIN
         RETURN;
     END IF;
     xid := pg_current_xact_id_if_assigned();
-    IF wrote IS NULL AND xid IS NOT NULL THEN
-        SELECT e.log INTO wrote FROM quorate.entered e WHERE e.pid = pg_backend_pid() LIMIT 1;
+    number := coalesce((SELECT s.number FROM quorate.shard s WHERE s.name = log), 1);
+    due := concat('quorate_passed', '_' || nullif(number, 1));
+    again := mark = due OR mark !~ '^(quorate_passed|$)' AND wrote IS NOT DISTINCT FROM log; -- an operator may use the setting
+    IF NOT again AND xid IS NOT NULL THEN
+        wrote := coalesce((SELECT e.log FROM quorate.entered e WHERE e.pid = pg_backend_pid() AND e.log <> log LIMIT 1), wrote);
         IF xid::text::bigint < (SELECT o.horizon FROM quorate.opening o WHERE o.shard = log) THEN
             RAISE EXCEPTION USING ERRCODE = '25006',
                 MESSAGE = format('cannot execute %s: this transaction began before this region took writes of shard %s', command, log),
@@ -69,13 +78,14 @@ BEGIN
     IF wrote <> log THEN
         PERFORM quorate.refuse_second(concat(command, ' on ' || nullif(relation, 0)::regclass), wrote);
     END IF;
-    PERFORM pg_try_advisory_xact_lock_shared(1903521650, coalesce((SELECT s.number FROM quorate.shard s WHERE s.name = log), 1)),
-            set_config('quorate.wrote', log, true);
+    PERFORM pg_try_advisory_xact_lock_shared(1903521650, number), set_config('quorate.wrote', log, true);
     -- DROP INDEX CONCURRENTLY must begin without a transaction id.
-    IF current_setting('quorate.watching', true) IS DISTINCT FROM 'on' AND (xid IS NOT NULL OR command <> 'DROP INDEX')
-       AND current_setting('transaction_read_only') = 'off' THEN
+    IF NOT again AND (xid IS NOT NULL OR command <> 'DROP INDEX') AND current_setting('transaction_read_only') = 'off' THEN
         SET CONSTRAINTS quorate.check_draws DEFERRED;
         PERFORM quorate.watch_draws(log);
+        IF mark = '' AND (shard = log OR quorate.gate(log) = log) THEN
+            PERFORM set_config('backtrace_functions', due, true);
+        END IF;
     END IF;
     IF current_setting('quorate.announced', true) <> '' THEN
         PERFORM quorate.announce();
@@ -85,7 +95,7 @@ END $$;
 -- make_quick_enter creates the short cut of quorate.enter for the usual first write. The caller has found the gate of main,
 -- or of a shard that is apart, open for that shard's own log. A transaction without an id has written in no other log, and
 -- gets an id above the horizon. For any other transaction the function does nothing and returns false, and quorate.enter decides.
--- It lets nobody past a fence, because the caller looks into the gate itself.
+-- It lets nobody past a fence, because the caller looks into the gate and sets the mark itself.
 --
 -- It also sends the usual announcement: outside a subtransaction, and for a request that began after the opening. It leaves
 -- every other one to quorate.announce.
@@ -135,7 +145,7 @@ $quick$ $create$, quorate.literal_id($slot$number, pg_catalog.lpad(slot, 13, '0'
 END $make$;
 
 -- make_gate creates a shard's gate, unless it is there, and the functions behind its fence.
--- A gate that is there may be moved at the same time.
+-- A gate that is there may be moved at the same time. pass_N is to the shard what quorate.pass is to main.
 CREATE OR REPLACE FUNCTION quorate.make_gate(shard text, number integer) RETURNS oid
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $make$
 BEGIN
@@ -147,24 +157,32 @@ CREATE UNLOGGED TABLE quorate.gate_%1$s (
     replica          bigint NOT NULL,
     postmaster_start timestamptz NOT NULL
 ) $create$, number);
-    END IF;
-    IF to_regclass(format('quorate.gate_%s_view', number)) IS NULL THEN -- see open_view
-        EXECUTE format('CREATE VIEW quorate.gate_%1$s_view AS SELECT g.log, g.postmaster_start FROM quorate.gate_%1$s g', number);
         PERFORM quorate.hide_new_objects();
     END IF;
     PERFORM quorate.guard_rows(format('quorate.gate_%s', number)::regclass);
-    PERFORM quorate.ensure_function(format('quorate_fence.fence_%s()', number), format($create$
-CREATE OR REPLACE FUNCTION quorate_fence.fence_%2$s() RETURNS trigger LANGUAGE plpgsql AS $fence$
+    PERFORM quorate.ensure_function(format('quorate_fence.pass_%s(text, oid)', number), format($create$
+CREATE OR REPLACE FUNCTION quorate_fence.pass_%2$s(command text, relation oid) RETURNS boolean LANGUAGE plpgsql SECURITY DEFINER AS $pass$
 DECLARE
     log pg_catalog.text;
 BEGIN
-    IF pg_catalog.to_regclass('quorate.gate_%2$s') IS NULL THEN
-        RETURN NULL; -- restored outside a cluster
+    SELECT o.log INTO log FROM quorate.gate_%2$s o WHERE o.postmaster_start OPERATOR(pg_catalog.=) pg_catalog.pg_postmaster_start_time();
+    IF (CASE WHEN log OPERATOR(pg_catalog.=) %1$L THEN quorate.quick_enter(%1$L, %2$s) END) THEN
+        log := CASE WHEN pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.=) ''
+            THEN pg_catalog.set_config('backtrace_functions', 'quorate_passed_%2$s', true) END;
+    ELSIF (log OPERATOR(pg_catalog.<>) %1$L AND pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.=) 'quorate_passed') IS NOT TRUE THEN
+        PERFORM quorate.enter(%1$L, command, relation); -- unless the shard is folded, and the transaction has entered main's log
     END IF;
-    SELECT o.log INTO log FROM quorate.gate_%2$s_view o WHERE o.postmaster_start OPERATOR(pg_catalog.=) pg_catalog.pg_postmaster_start_time();
-    IF (CASE WHEN log OPERATOR(pg_catalog.=) pg_catalog.current_setting('quorate.wrote', true) THEN true
-             WHEN log OPERATOR(pg_catalog.=) %1$L THEN quorate.quick_enter(%1$L, %2$s) END) IS NOT TRUE THEN
-        PERFORM quorate.enter(%1$L, TG_OP, TG_RELID);
+    RETURN true;
+END
+$pass$ $create$, shard, number));
+    PERFORM quorate.ensure_function(format('quorate_fence.fence_%s()', number), format($create$
+CREATE OR REPLACE FUNCTION quorate_fence.fence_%1$s() RETURNS trigger LANGUAGE plpgsql AS $fence$
+BEGIN
+    IF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.<>) 'quorate_passed_%1$s' THEN
+        IF pg_catalog.to_regclass('quorate.gate_%1$s') IS NULL THEN
+            RETURN NULL; -- restored outside a cluster
+        END IF;
+        FOUND := quorate_fence.pass_%1$s(TG_OP, TG_RELID); -- an assignment costs less than PERFORM
     END IF;
     IF TG_NARGS OPERATOR(pg_catalog.>) 0 THEN
         PERFORM quorate.tell_session() WHERE pg_catalog.pg_relation_is_publishable(TG_RELID) OR NOT quorate.stays_here(TG_OP, TG_RELID); -- see quorate.attend
@@ -174,16 +192,13 @@ BEGIN
     END IF;
     RETURN NULL;
 END
-$fence$ $create$, shard, number));
+$fence$ $create$, number));
     PERFORM quorate.ensure_function(format('quorate_fence.row_%s()', number), format($create$
-CREATE OR REPLACE FUNCTION quorate_fence.row_%2$s() RETURNS trigger LANGUAGE plpgsql AS $row$
+CREATE OR REPLACE FUNCTION quorate_fence.row_%1$s() RETURNS trigger LANGUAGE plpgsql AS $row$
 BEGIN
-    IF pg_catalog.current_setting('quorate.wrote', true) IS DISTINCT FROM %1$L AND pg_catalog.to_regclass('quorate.gate_%2$s') IS NOT NULL THEN
-        PERFORM FROM quorate.gate_%2$s_view o
-          WHERE o.log OPERATOR(pg_catalog.=) pg_catalog.current_setting('quorate.wrote', true)
-            AND o.postmaster_start OPERATOR(pg_catalog.=) pg_catalog.pg_postmaster_start_time();
-        IF NOT FOUND THEN
-            PERFORM quorate.enter(%1$L, TG_OP, TG_RELID);
+    IF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.<>) 'quorate_passed_%1$s' THEN
+        IF pg_catalog.to_regclass('quorate.gate_%1$s') IS NOT NULL THEN
+            FOUND := CASE WHEN NOT quorate.is_replay() THEN quorate_fence.pass_%1$s(TG_OP, TG_RELID) END;
         END IF;
     END IF;
     IF TG_OP OPERATOR(pg_catalog.=) 'DELETE' THEN
@@ -191,7 +206,7 @@ BEGIN
     END IF;
     RETURN NEW;
 END
-$row$ $create$, shard, number));
+$row$ $create$, number));
     RETURN to_regprocedure(format('quorate_fence.fence_%s()', number));
 END $make$;
 
@@ -212,9 +227,8 @@ END $$;
 -- row_1 is row_N for main, which has no gate of its own.
 CREATE OR REPLACE FUNCTION quorate_fence.row_1() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
-    IF pg_catalog.to_regclass('quorate.open') IS NOT NULL
-       AND pg_catalog.current_setting('quorate.wrote', true) IS DISTINCT FROM quorate.shard() THEN
-        PERFORM quorate.enter(quorate.shard(), TG_OP, TG_RELID);
+    IF pg_catalog.current_setting('backtrace_functions') OPERATOR(pg_catalog.<>) 'quorate_passed' AND pg_catalog.to_regclass('quorate.open') IS NOT NULL THEN
+        PERFORM quorate.pass(TG_OP, TG_RELID);
     END IF;
     IF TG_OP OPERATOR(pg_catalog.=) 'DELETE' THEN
         RETURN OLD;
