@@ -47,7 +47,8 @@ func TestDrawsAcrossShards(t *testing.T) {
 		"SAVEPOINT a; SELECT nextval('#'); ROLLBACK TO a; INSERT INTO @.t VALUES (lastval())",
 		"INSERT INTO @.t VALUES (0); SET CONSTRAINTS ALL IMMEDIATE; SELECT nextval('#')",
 		"INSERT INTO @.t VALUES (0); DO 'BEGIN EXECUTE ''SET CON'' || ''STRAINTS ALL IMMEDIATE''; END'; SELECT nextval('#')",
-		"SELECT setval('#', 5); INSERT INTO @.t VALUES (5)",
+		"INSERT INTO @.t VALUES (5); SELECT setval('#', 5)",
+		"INSERT INTO @.t VALUES (5); SELECT setval('#', 5, false)",
 	}
 	others := []string{
 		"INSERT INTO @.t VALUES (0)", "SET CONSTRAINTS ALL IMMEDIATE", "SET CONSTRAINTS ALL DEFERRED", "RESET ALL", "SET LOCAL synchronous_commit = off",
@@ -69,7 +70,7 @@ func TestDrawsAcrossShards(t *testing.T) {
 		sql := strings.NewReplacer("@", schema, "#", sequence).Replace(strings.Join(steps, "; "))
 		_, err := client.Exec(ctx(t), sql)
 		pg, _ := errors.AsType[*pgconn.PgError](err)
-		if foreign := sequence != schema+".s"; !foreign && err != nil || foreign && (pg == nil || pg.Code != "0A000" || !strings.Contains(pg.Message, sequence)) {
+		if foreign := sequence != schema+".s"; !foreign && err != nil || foreign && (pg == nil || pg.Code != "0A000" || !strings.Contains(pg.Message, sequence) && !strings.Contains(pg.Message, "setval")) {
 			t.Errorf("%s: %v", sql, err)
 		}
 		postgrestest.Exec(t, client, "ROLLBACK")
@@ -90,11 +91,22 @@ func TestDrawsAcrossShards(t *testing.T) {
 			}
 		}
 	})
+	t.Run("setval is a write in the sequence's shard", func(t *testing.T) {
+		const state = "SELECT concat(last_value, is_called) FROM us.s"
+		before := query[string](t, client, state)
+		refused(t, client, "25006", "SELECT setval('us.s', 77777, false)")
+		refused(t, client, "0A000", "SELECT setval('eu.s', 77777, false); INSERT INTO t VALUES (0)")
+		postgrestest.Exec(t, client, "SELECT setval('eu.s', 77777, false); INSERT INTO eu.t VALUES (0)",
+			"CREATE TEMP SEQUENCE mine", "INSERT INTO eu.t VALUES (setval('mine', 5))")
+		if after := query[string](t, client, state); after != before {
+			t.Errorf("a refused setval has moved the sequence from %s to %s", before, after)
+		}
+	})
 	t.Run("setval elsewhere is undone before the region leads", func(t *testing.T) {
 		if err := sequence.Apply(ctx(t), own, []entry.Mark{{Schema: "us", Name: "s", Value: 9000}, {Schema: "us", Name: "cached", Value: 9000}, {Schema: "eu", Name: "s", Value: 9000}}); err != nil {
 			t.Fatal(err)
 		}
-		postgrestest.Exec(t, client, "SELECT setval('us.s', 1, false), setval('us.cached', 1), setval('eu.s', 1)")
+		postgrestest.Exec(t, client, "SELECT quorate_setval('us.s', 1, false), quorate_setval('us.cached', 1), quorate_setval('eu.s', 1)") // as without the wrapper
 		leads := func(want string) {
 			t.Helper()
 			if err := sequence.Restore(ctx(t), own, sequence.Schemas{Only: us.Schemas}); err != nil {
@@ -105,7 +117,7 @@ func TestDrawsAcrossShards(t *testing.T) {
 			}
 		}
 		leads("9001 9001 2")
-		postgrestest.Exec(t, client, "SELECT setval('us.s', 1), setval('us.cached', 1)") // as its leader
+		postgrestest.Exec(t, client, "SELECT quorate_setval('us.s', 1), quorate_setval('us.cached', 1)") // as its leader
 		leads("2 2 3")
 	})
 	t.Run("schema changes", func(t *testing.T) {

@@ -23,7 +23,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $list$
             -- discard the message with that row. The padding takes the message's place in both cases.
             'IF $1 AND NOT starts_with($2, ''quorate.local'') THEN PERFORM quorate_pg_logical_emit_message(true, ''quorate.local.padding'', substr($3, 1, 0)); END IF; '
             'RETURN result;' AS emits,
-        'result := ORIGINAL; IF NOT quorate.is_sidecar() THEN PERFORM quorate.send_sequence($1); END IF; RETURN result;' AS sets,
+        'IF quorate.is_sidecar() THEN RETURN ORIGINAL; END IF; PERFORM quorate.enter_sequence($1); result := ORIGINAL; PERFORM quorate.send_sequence($1); RETURN result;' AS sets,
         CASE WHEN current_setting('server_version_num')::integer >= 170000 THEN ', boolean' ELSE '' END AS flush)
     SELECT (16350 + l.number)::oid, l.name, l.arguments,
            concat('BEGIN ATOMIC ', CASE WHEN l.writes THEN format('SELECT quorate.enter_large_objects(%L); ', l.name) END, l.body, ' END')

@@ -15,7 +15,7 @@ CREATE OR REPLACE FUNCTION quorate.public_functions() RETURNS name[] LANGUAGE sq
     lost_features, require, require_before_ddl, require_for_ddl,
     bare, end_of_statement, english_context, has_tag, nested_query, next_statement, running_query, says, split,
     check_loose_message, enter_large_objects, keep_messages, large_object_created, large_object_goes, large_object_of, large_object_opened,
-    large_object_page, large_object_truncated, large_object_unlinked, large_object_written, refuse_overlap, send_sequence,
+    large_object_page, large_object_truncated, large_object_unlinked, large_object_written, refuse_overlap, enter_sequence, send_sequence,
     answer, has_consumers, slot_answer, follower_snapshot, own_snapshot,
     backends, client_addr, gateway_client_addr, readable_among, require_own_id, whole_id, xact_status,
     followed_shard, refuse_position, replayed_until, wal_insert_lsn,

@@ -110,9 +110,25 @@ BEGIN
     END LOOP;
 END $$;
 
+-- enter_sequence precedes a client's setval, which no rollback undoes. Beside shards the call is a write in the sequence's shard.
+-- The transaction's snapshot may be older than the sequence or its shard, so this asks the server's caches.
+CREATE OR REPLACE FUNCTION quorate.enter_sequence(sequence regclass) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    schema text;
+BEGIN
+    IF to_regprocedure('quorate.present_shard_of(text)') IS NULL THEN
+        RETURN; -- the database is being loaded
+    END IF;
+    SELECT o.object_names[1] INTO schema FROM pg_identify_object_as_address('pg_class'::regclass, sequence, 0) o WHERE o.type = 'sequence';
+    IF schema NOT IN ('pg_temp', 'quorate') AND (quorate.present_shard_of(schema) <> '' OR quorate.has_shards()) THEN
+        PERFORM quorate.enter(coalesce(nullif(quorate.present_shard_of(schema), ''), quorate.shard()), 'setval()', sequence);
+    END IF;
+END $$;
+
 -- send_sequence follows a client's setval. The sidecar cannot read a sequence that the running transaction has created, restarted
 -- or renamed until the COMMIT has returned, so no mark would cover the value in time. The transaction carries it instead.
--- Any role can call this, so it believes no argument. A sequence of another log is left to check_draws.
+-- Any role can call this, so it believes no argument, and sends no sequence of another log.
 CREATE OR REPLACE FUNCTION quorate.send_sequence(sequence regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
