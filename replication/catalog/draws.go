@@ -25,9 +25,13 @@ func drawing(of Schemas) string {
 }
 
 func drawn(of Schemas) string {
-	which := `pg_locks l JOIN pg_class c ON c.oid = l.relation WHERE l.granted AND l.mode = 'RowExclusiveLock'
-	AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database()) AND c.relkind = 'S' AND c.relpersistence <> 't'
-	AND c.relnamespace <> 'quorate'::regnamespace`
+	return `pg_locks l JOIN pg_class c ON c.oid = l.relation WHERE l.granted AND l.mode = 'RowExclusiveLock'
+	AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database()) AND ` + sequenceIn(of)
+}
+
+// sequenceIn is a condition on pg_class c: it is a sequence of the application in one of some schemas.
+func sequenceIn(of Schemas) string {
+	which := `c.relkind = 'S' AND c.relpersistence <> 't' AND c.relnamespace <> 'quorate'::regnamespace`
 	for operator, names := range map[string][]string{"IN": of.Only, "NOT IN": of.Except} {
 		if len(names) == 0 {
 			continue

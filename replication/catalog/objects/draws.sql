@@ -179,6 +179,20 @@ BEGIN
     END LOOP;
 END $$;
 
+-- empty_caches makes all sessions forget the values that they have cached of some sequences, which they do when a sequence gets
+-- a new file. It changes this region alone, so it runs as bookkeeping. What is remembered of a sequence follows it to that file.
+CREATE OR REPLACE FUNCTION quorate.empty_caches(sequences oid[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+DECLARE
+    cached record;
+BEGIN
+    FOR cached IN SELECT q.seqrelid::regclass AS sequence, q.seqcache, pg_relation_filenode(q.seqrelid) AS file FROM pg_sequence q WHERE q.seqrelid = ANY (sequences) LOOP
+        EXECUTE format('ALTER SEQUENCE %s CACHE %s', cached.sequence, cached.seqcache);
+        UPDATE quorate.last_mark m SET file = pg_relation_filenode(m.sequence) WHERE m.sequence = cached.sequence AND m.file = cached.file;
+        UPDATE quorate.unmarked u SET file = pg_relation_filenode(u.sequence) WHERE u.sequence = cached.sequence AND u.file = cached.file;
+    END LOOP;
+END $$;
+
 -- was_drawn_from tells whether any session has drawn from a sequence since its last mark or use_up.
 -- It answers for a session that has run DISCARD SEQUENCES.
 CREATE OR REPLACE FUNCTION quorate.was_drawn_from(sequence regclass) RETURNS boolean

@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/catalog"
 	"quorate/replication/pgsession"
 	"quorate/replication/sequence"
 	"quorate/sidecar/postgres/pgserver/purpose"
@@ -117,5 +118,8 @@ func (d *Database) RestoreSequences(ctx context.Context, conn *pgx.Conn, in sequ
 	if err != nil {
 		return err
 	}
-	return sequence.Restore(ctx, conn, in)
+	if err := sequence.Restore(ctx, conn, in); err != nil {
+		return err
+	}
+	return catalog.TakeOverSequences(ctx, conn, catalog.Schemas(in))
 }
