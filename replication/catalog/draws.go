@@ -17,12 +17,14 @@ import (
 
 // drawing is a condition on a session, see endSessions: its transaction has called
 // nextval or setval. Both keep their lock until the end of the transaction, which is
-// after its COMMIT was confirmed. A COMMIT that wrote in a shard led here goes on: to break it
-// off would undo nothing, and its client would repeat it.
+// after its COMMIT was confirmed. But so does a read of pg_sequences. A transaction that has entered
+// a shard is left to the check at its COMMIT, which tells the two apart: see draws.sql.
 func drawing(of Schemas) string {
-	return fmt.Sprintf(`a.backend_xid IS NOT NULL AND EXISTS (SELECT FROM %s AND l.pid = a.pid)
-		AND NOT (a.wait_event IS NOT DISTINCT FROM 'SyncRep' AND EXISTS (SELECT FROM pg_locks l WHERE l.pid = a.pid AND l.locktype = 'advisory' AND l.classid = %d))`, drawn(of), enteredLocks)
+	return fmt.Sprintf(`a.backend_xid IS NOT NULL AND EXISTS (SELECT FROM %s AND l.pid = a.pid) AND NOT %s`, drawn(of), hasEntered)
 }
+
+// hasEntered is a condition on a session: its transaction has entered a shard beside others.
+var hasEntered = fmt.Sprintf("EXISTS (SELECT FROM pg_locks l WHERE l.pid = a.pid AND l.locktype = 'advisory' AND l.classid = %d)", enteredLocks)
 
 func drawn(of Schemas) string {
 	return `pg_locks l JOIN pg_class c ON c.oid = l.relation WHERE l.granted AND l.mode = 'RowExclusiveLock'
@@ -143,6 +145,9 @@ func resetLogged(ctx context.Context, conn *pgx.Conn, sequences []uint32) error 
 		// Replay may be waiting to alter a sequence until a session that draws from it has
 		// ended. Nothing gets past it, so a session in EndDraws would wait for itself.
 		if _, err := tx.Exec(ctx, "SET LOCAL lock_timeout = '20ms'"); err != nil {
+			return err
+		}
+		if _, err := tx.Exec(ctx, "SELECT quorate.note_stray()"); err != nil {
 			return err
 		}
 		_, err := tx.Exec(ctx, `SELECT setval(o::regclass, pg_sequence_last_value(o)) FROM unnest($1::oid[]) o WHERE pg_sequence_last_value(o) IS NOT NULL`, sequences)

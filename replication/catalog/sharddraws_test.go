@@ -61,7 +61,7 @@ func TestDrawsAcrossShards(t *testing.T) {
 		if cache, changes := map[int]int{0: 1, 300: 50}[n]; changes {
 			postgrestest.Exec(t, own, fmt.Sprintf("BEGIN READ WRITE; SET LOCAL quorate.bookkeeping = on; ALTER SEQUENCE us.cached CACHE %d; COMMIT", cache))
 		}
-		if r.IntN(3) > 0 { // otherwise the draws of earlier transactions are still suspects
+		if r.IntN(3) > 0 { // otherwise the draws of earlier transactions may still be suspects
 			postgrestest.Exec(t, client, "SELECT pg_stat_force_next_flush()")
 		}
 		schema := pick("public", "eu")
@@ -78,10 +78,24 @@ func TestDrawsAcrossShards(t *testing.T) {
 	postgrestest.Exec(t, client, "RESET ROLE")
 
 	t.Run("to read a sequence is not to draw", func(t *testing.T) {
-		postgrestest.Exec(t, postgrestest.Connect(t, s, "postgres"), "INSERT INTO eu.t SELECT last_value FROM pg_sequences")
+		reader := postgrestest.Connect(t, s, "postgres")
+		postgrestest.Exec(t, reader, "BEGIN", "INSERT INTO eu.t SELECT last_value FROM pg_sequences")
+		if ended, err := catalog.EndDraws(ctx(t), own, catalog.Schemas{Only: us.Schemas}); ended != 0 || err != nil {
+			t.Errorf("%d sessions were ended, %v", ended, err)
+		}
+		postgrestest.Exec(t, reader, "COMMIT", "INSERT INTO eu.t VALUES (pg_sequence_last_value('us.s'))")
+		for _, call := range []string{"currval('s')", "lastval()"} {
+			postgrestest.Exec(t, reader, "INSERT INTO t VALUES (nextval('s'))", "INSERT INTO eu.t VALUES ("+call+")")
+		}
 	})
 	t.Run("a draw that the session has forgotten", func(t *testing.T) {
 		refused(t, client, "0A000", "INSERT INTO eu.t VALUES (nextval('us.s')); DISCARD SEQUENCES")
+		refused(t, client, "0A000", "INSERT INTO eu.t VALUES (nextval('us.cached')); DISCARD SEQUENCES")
+		postgrestest.Exec(t, client, "BEGIN; INSERT INTO eu.t VALUES (nextval('us.s')); DISCARD SEQUENCES")
+		if _, err := catalog.UseUpDrawn(ctx(t), own, []uint32{query[uint32](t, own, "SELECT 'us.s'::regclass::oid")}); err != nil {
+			t.Fatal(err)
+		}
+		refused(t, client, "40001", "COMMIT")
 	})
 	t.Run("the next draw after a refusal writes WAL", func(t *testing.T) {
 		for _, sequence := range []string{"us.s", "us.cached"} {

@@ -124,6 +124,12 @@ EXCEPTION WHEN object_not_in_prerequisite_state THEN
     RETURN false;
 END $$;
 
+-- strayed holds the moment, in microseconds, at which the traces of a draw from another log's sequence were last removed.
+CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.strayed;
+
+CREATE OR REPLACE FUNCTION quorate.note_stray() RETURNS bigint
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$ SELECT quorate.setval('quorate.strayed', (1e6 * extract(epoch FROM clock_timestamp()))::bigint) $$;
+
 -- use_up skips the values that a sequence would hand out without a WAL record: a transaction that
 -- only draws one of them commits without the sidecar. setval could undo what others do meanwhile.
 CREATE OR REPLACE FUNCTION quorate.use_up(sequence regclass) RETURNS void
@@ -131,6 +137,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     unlogged bigint;
 BEGIN
+    PERFORM quorate.note_stray();
     FOR attempt IN 1..64 LOOP
         DISCARD SEQUENCES; -- what the session has cached
         EXECUTE format('SELECT s.log_cnt - q.seqcache FROM %s s, pg_sequence q WHERE q.seqrelid = $1', sequence) INTO unlogged USING sequence;
@@ -193,14 +200,23 @@ BEGIN
     END LOOP;
 END $$;
 
--- was_drawn_from tells whether any session has drawn from a sequence since its last mark or use_up.
--- It answers for a session that has run DISCARD SEQUENCES.
-CREATE OR REPLACE FUNCTION quorate.was_drawn_from(sequence regclass) RETURNS boolean
+-- has_discarded is for a transaction that has the lock of a sequence which another region leads, but no currval. It has either
+-- read the sequence, or has drawn from it and run DISCARD SEQUENCES. A draw leaves values that need no WAL record, until
+-- use_up or a mark removes them. A cached or unlogged sequence shows nothing, so there only pg_sequences counts as reading.
+CREATE OR REPLACE FUNCTION quorate.has_discarded(sequence regclass, logged boolean) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     drawn boolean;
 BEGIN
-    EXECUTE format('SELECT s.is_called AND s.log_cnt >= q.seqcache FROM %s s, pg_sequence q WHERE q.seqrelid = $1', sequence) INTO drawn USING sequence;
+    IF NOT logged OR (pg_sequence_parameters(sequence)).cache_size > 1 THEN
+        RETURN NOT EXISTS (SELECT FROM pg_lock_status() l WHERE l.pid = pg_backend_pid() AND l.relation = 'pg_sequences'::regclass);
+    END IF;
+    EXECUTE format('SELECT s.is_called AND s.log_cnt > 0 FROM %s s', sequence) INTO drawn;
+    IF NOT drawn AND pg_sequence_last_value('quorate.strayed') >= 1e6 * extract(epoch FROM transaction_timestamp()) THEN
+        RAISE serialization_failure USING HINT = 'The transaction might succeed if retried.',
+            MESSAGE = format('cannot tell whether this transaction has drawn from sequence %s, or has only read it', sequence),
+            DETAIL = 'Since it began, a session has drawn from a sequence that another region leads.';
+    END IF;
     RETURN drawn;
 END $$;
 
@@ -233,11 +249,13 @@ BEGIN
                   CROSS JOIN pg_identify_object_as_address('pg_class'::regclass, l.relation, 0) o
                    LEFT JOIN quorate.shard s ON o.object_names[1] = ANY (s.schemas)
                   WHERE o.type = 'sequence' AND o.object_names[1] <> 'quorate' LOOP
+        -- currval and lastval take the lock too, but fetch no page.
+        CONTINUE WHEN pg_stat_get_xact_blocks_fetched(drawn.sequence) = 0 AND current_setting('track_counts') = 'on' AND (pg_sequence_parameters(drawn.sequence)).cache_size = 1;
         -- Looking into the gate also keeps it open until the transaction has ended.
         CONTINUE WHEN NOT drawn.moved AND quorate.gate(drawn.shard) = log;
         CONTINUE WHEN NOT quorate.has_drawn(drawn.sequence)
-            AND NOT (drawn.logged AND (drawn.moved OR quorate.gate(drawn.shard) IS NULL) AND quorate.was_drawn_from(drawn.sequence));
-        PERFORM quorate.use_up(drawn.sequence);
+            AND NOT ((drawn.moved OR quorate.gate(drawn.shard) IS NULL) AND quorate.has_discarded(drawn.sequence, drawn.logged));
+        PERFORM quorate.use_up(drawn.sequence), pg_stat_force_next_flush();
         IF drawn.moved THEN
             PERFORM quorate.refuse_old_snapshot('the shard', drawn.sequence);
         END IF;
@@ -252,6 +270,7 @@ END $$;
 
 -- check_draws is the trigger. If SET CONSTRAINTS fires it, it is queued again. The application's
 -- deferred triggers may write after it, so it makes the next write pass quorate.enter again.
+-- It has the statistics flushed, so that the next transaction does not answer for the pages of this one.
 CREATE OR REPLACE FUNCTION quorate.check_draws() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER AS $$
 DECLARE
@@ -273,7 +292,7 @@ BEGIN
             RETURN NULL;
         END IF;
     END IF;
-    noted := pg_catalog.set_config('quorate.wrote', '', true) OPERATOR(pg_catalog.||)
+    noted := pg_catalog.set_config('quorate.wrote', '', true) OPERATOR(pg_catalog.||) pg_catalog.pg_stat_force_next_flush()::pg_catalog.text OPERATOR(pg_catalog.||)
         CASE WHEN pg_catalog.starts_with(pg_catalog.current_setting('backtrace_functions'), 'quorate_passed') THEN pg_catalog.set_config('backtrace_functions', '', true) END;
     RETURN NULL;
 END $$;
