@@ -15,6 +15,34 @@ import (
 	"quorate/replication/sequence"
 )
 
+// Each case has a database of its own, because a deferrable trigger has all later transactions checked twice.
+func TestDrawsDuringCommit(t *testing.T) {
+	t.Parallel()
+	const trigger = `CREATE FUNCTION draw() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM nextval(NEW.s); RETURN NULL; END';
+		CREATE CONSTRAINT TRIGGER draw AFTER INSERT ON t INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION draw()`
+	for _, tc := range []struct{ name, before, after, draw string }{
+		{"cursor", "SELECT", "SELECT", "INSERT INTO t VALUES (''); DECLARE c CURSOR WITH HOLD FOR SELECT nextval('#')"},
+		{"older trigger", trigger, "SELECT", "INSERT INTO t VALUES ('#')"},
+		{"newer trigger", "SELECT", trigger, "INSERT INTO t VALUES ('#')"},
+		{"procedure", trigger, "SELECT", "DO $$ BEGIN INSERT INTO t VALUES ('#'); COMMIT; END $$"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			s, own := installed(t)
+			open(t, own, 1)
+			client := postgrestest.Connect(t, s, "postgres")
+			postgrestest.Exec(t, client, "CREATE SCHEMA eu; CREATE SEQUENCE eu.s; CREATE SEQUENCE s; CREATE TABLE t (s text); CREATE ROLE app IN ROLE pg_read_all_data, pg_write_all_data", tc.before)
+			place(t, own, apart(eu))
+			postgrestest.Exec(t, client, tc.after, "SET ROLE app", strings.ReplaceAll(tc.draw, "#", "s"))
+			if left := query[int](t, client, "SELECT count(*)::int FROM pg_cursors WHERE is_holdable AND name <> 'c'"); left != 0 {
+				t.Errorf("the session has %d cursors that it has not opened", left)
+			}
+			postgrestest.Exec(t, client, "CLOSE ALL")
+			refused(t, client, "0A000", strings.ReplaceAll(tc.draw, "#", "eu.s"))
+		})
+	}
+}
+
 // A transaction commits if and only if it has drawn from no sequence of another log, in whatever
 // way and at whatever point.
 func TestDrawsAcrossShards(t *testing.T) {

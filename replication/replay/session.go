@@ -278,7 +278,7 @@ func (c *Config) open(ctx context.Context, suffix string, settings map[string]st
 		return nil, fmt.Errorf("connection string: %w", err)
 	}
 	settings = maps.Clone(settings)
-	settings["quorate.wrote"] = c.Shard // saves a call for each row of a table that is partitioned over shards
+	settings["quorate.wrote"] = c.Shard // the installed SQL asks which log a command is in
 	settings["quorate.brake"] = "off"   // the leader of one shard may be waiting for this replay of another
 	settings["lc_messages"] = "C"
 	// No statement cache: our own statements have names, and others, such as schema

@@ -132,8 +132,7 @@ func (s *Session) closed() bool {
 	return s.conn == nil
 }
 
-// enter says which shard writes, which saves a call for each row of a table that is
-// partitioned over shards.
+// enter tells the installed SQL which shard writes.
 func (a *applier) enter() error {
 	if a.s.cfg.Shared == nil {
 		return nil // the connection has the setting from the start

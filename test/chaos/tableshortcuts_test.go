@@ -23,7 +23,7 @@ var mutantsOfShortCuts = []mutant{
 	{
 		name:    "an old snapshot knows a sequence's shard",
 		breaks:  "the statistics acquit a transaction that has drawn from a sequence which has left its shard since its snapshot",
-		objects: []edit{{"draws", "quorate.present_shard_of(schema) THEN", "quorate.present_shard_of(schema) AND false THEN"}},
+		objects: []edit{{"draws", "shard := quorate.present_shard_of(schema);", "shard := coalesce((SELECT s.name FROM quorate.shard s WHERE schema = ANY (s.schemas)), '');"}},
 		tests:   []string{"replication/catalog TestDrawsUnderAnOldSnapshot/new_shard"},
 	},
 	{

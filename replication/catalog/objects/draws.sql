@@ -45,21 +45,11 @@ BEGIN
       WHERE NOT EXISTS (SELECT FROM pg_proc p WHERE p.oid = to_regprocedure('quorate.present_shard_of(text)') AND p.prosrc = due.body);
 END $make$;
 
--- snapshot_may_hide_draws is for a transaction that keeps its snapshot. That may show one of the suspects in its former shard, or
--- lack a newer sequence. The session cannot have cached such a sequence's row of pg_sequence, so nextval has searched
--- that catalog's index, which the statistics count.
-CREATE OR REPLACE FUNCTION quorate.snapshot_may_hide_draws(suspects oid[]) RETURNS boolean
+-- snapshot_may_hide_draws is for a transaction that keeps its snapshot, which may lack a newer sequence. The session cannot have
+-- cached such a sequence's row of pg_sequence, so nextval has searched that catalog's index, which the statistics count.
+CREATE OR REPLACE FUNCTION quorate.snapshot_may_hide_draws() RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    suspect oid;
-    schema  text;
 BEGIN
-    FOREACH suspect IN ARRAY suspects LOOP
-        schema := (pg_identify_object_as_address('pg_class'::regclass, suspect, 0)).object_names[1];
-        IF coalesce((SELECT s.name FROM quorate.shard s WHERE schema = ANY (s.schemas)), '') <> quorate.present_shard_of(schema) THEN
-            RETURN true;
-        END IF;
-    END LOOP;
     RETURN pg_stat_get_xact_numscans('pg_sequence_seqrelid_index'::regclass) > 0 OR current_setting('ignore_system_indexes') = 'on';
 END $$;
 
@@ -84,7 +74,6 @@ DECLARE
     schema   pg_catalog.text;
     cleared  pg_catalog.text; -- the schema of the last suspect
     shard    pg_catalog.text;
-    apart    boolean;
 BEGIN
     IF bytes OPERATOR(pg_catalog.>) 32768 THEN
         IF (bytes OPERATOR(pg_catalog./) 8192) OPERATOR(pg_catalog.>) least(32, 4 OPERATOR(pg_catalog.+) ((pg_catalog.pg_current_xact_id()::pg_catalog.text::bigint
@@ -96,17 +85,17 @@ BEGIN
                        WHERE CASE WHEN q.seqcache OPERATOR(pg_catalog.>) 1 OR pg_catalog.pg_stat_get_xact_blocks_fetched(q.seqrelid) OPERATOR(pg_catalog.>) 0
                              THEN q.seqrelid OPERATOR(pg_catalog.<>) ALL (quorate.own_sequences()) END);
     IF pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on' OR pg_catalog.cardinality(suspects) OPERATOR(pg_catalog.>) 40
-       OR pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.<>) 'read committed' AND quorate.snapshot_may_hide_draws(suspects) THEN
+       OR pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.<>) 'read committed' AND quorate.snapshot_may_hide_draws() THEN
         RETURN false;
     END IF;
     FOREACH suspect IN ARRAY suspects LOOP
         schema := (pg_catalog.pg_identify_object_as_address('pg_catalog.pg_class'::pg_catalog.regclass, suspect, 0)).object_names[1];
         CONTINUE WHEN schema OPERATOR(pg_catalog.=) cleared;
-        SELECT s.name, s.apart INTO shard, apart FROM quorate.shard s WHERE schema OPERATOR(pg_catalog.=) ANY (s.schemas);
+        shard := quorate.present_shard_of(schema);
         -- A mere suspicion must not keep a gate of another log from closing, so only those of this log are read.
         IF (CASE WHEN log OPERATOR(pg_catalog.<>) 'main' THEN shard OPERATOR(pg_catalog.=) log -- the transaction has entered by that gate
-                 WHEN shard IS NULL THEN pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started()
-                 WHEN NOT apart THEN quorate.gate(shard) OPERATOR(pg_catalog.=) log END) IS NOT TRUE THEN
+                 WHEN shard OPERATOR(pg_catalog.=) '' THEN pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started()
+                 WHEN quorate.log_of(shard) OPERATOR(pg_catalog.=) log THEN quorate.gate(shard) OPERATOR(pg_catalog.=) log END) IS NOT TRUE THEN
             RETURN false;
         END IF;
         cleared := schema;
@@ -268,17 +257,75 @@ BEGIN
     END LOOP;
 END $$;
 
--- check_draws is the trigger. If SET CONSTRAINTS fires it, it is queued again. The application's
--- deferred triggers may write after it, so it makes the next write pass quorate.enter again.
--- It has the statistics flushed, so that the next transaction does not answer for the pages of this one.
+-- COMMIT fires the deferred triggers in the order in which they were queued, then runs the queries of cursors WITH HOLD, and then
+-- fires the triggers that these have queued. So the application may draw after check_draws. Where it might, check_draws opens such a
+-- cursor itself, whose query queues one more check. No row stays in last_check.
+CREATE UNLOGGED TABLE IF NOT EXISTS quorate.last_check (log name NOT NULL, portal name NOT NULL);
+
+-- deferring has a row once the application has had a deferrable trigger beside shards. Its size tells that under any snapshot.
+CREATE TABLE IF NOT EXISTS quorate.deferring ();
+
+-- note_deferring inserts that row.
+CREATE OR REPLACE FUNCTION quorate.note_deferring() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+BEGIN
+    IF NOT EXISTS (SELECT FROM quorate.deferring) AND EXISTS (
+            SELECT FROM pg_constraint k WHERE k.contype = 't' AND k.condeferrable AND k.connamespace <> 'quorate'::regnamespace) THEN
+        INSERT INTO quorate.deferring DEFAULT VALUES;
+    END IF;
+END $$;
+
+-- note_drawers follows a schema change beside shards, and notes what the short cuts of check_draws must know of it.
+CREATE OR REPLACE FUNCTION quorate.note_drawers() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM quorate.note_deferring() FROM pg_event_trigger_ddl_commands() d
+      WHERE d.classid = 'pg_trigger'::regclass AND (SELECT t.tgdeferrable FROM pg_trigger t WHERE t.oid = d.objid LIMIT 1);
+END $$;
+
+CREATE OR REPLACE FUNCTION quorate.queue_last_check(log name, portal name) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+DECLARE
+    queued tid;
+BEGIN
+    SET CONSTRAINTS quorate.check_draws_again DEFERRED;
+    INSERT INTO quorate.last_check VALUES (log, portal) RETURNING ctid INTO queued;
+    DELETE FROM quorate.last_check c WHERE c.ctid = queued;
+END $$;
+
+-- open_last_check also makes the next write pass quorate.enter again.
+CREATE OR REPLACE FUNCTION quorate.open_last_check(log name) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM set_config('quorate.wrote', '', true), CASE WHEN current_setting('backtrace_functions') ^@ 'quorate_passed' THEN set_config('backtrace_functions', '', true) END;
+    IF current_setting('transaction_read_only') = 'off' THEN -- otherwise nextval is refused
+        EXECUTE format('DECLARE %1$I NO SCROLL CURSOR WITH HOLD FOR SELECT quorate.queue_last_check(%2$L, %1$L)', 'quorate ' || gen_random_uuid(), log);
+    END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION quorate.check_draws_again() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    portal refcursor := NEW.portal;
+BEGIN
+    CLOSE portal;
+    IF NOT quorate.draws_only_from(NEW.log) THEN
+        PERFORM quorate.refuse_draws(NEW.log);
+    END IF;
+    RETURN NULL;
+END $$;
+
+-- check_draws is the trigger. If SET CONSTRAINTS fires it, it is queued again. It has the statistics flushed, so that the
+-- next transaction does not answer for the pages of this one.
 CREATE OR REPLACE FUNCTION quorate.check_draws() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER AS $$
 DECLARE
+    -- This takes a new lock, and so has the session notice a newer present_shard_of.
+    late    boolean := pg_catalog.pg_relation_size('quorate.deferring'::pg_catalog.regclass, 'main') OPERATOR(pg_catalog.>) 0;
     context pg_catalog.text;
-    noted   pg_catalog.text;
 BEGIN
     IF NEW.log OPERATOR(pg_catalog.=) '' THEN
-        noted := pg_catalog.set_config('quorate.watching', 'probed', true);
+        PERFORM pg_catalog.set_config('quorate.watching', 'probed', true);
         RETURN NULL;
     ELSIF NOT quorate.draws_only_from(NEW.log) THEN
         PERFORM quorate.refuse_draws(NEW.log);
@@ -286,14 +333,19 @@ BEGIN
     GET DIAGNOSTICS context = PG_CONTEXT; -- a second line is of a routine, which may have that command
     IF pg_catalog.strpos(context, E'\n') OPERATOR(pg_catalog.>) 0
        OR pg_catalog.strpos(pg_catalog.lower(pg_catalog.current_query() COLLATE pg_catalog."C"), 'constraints') OPERATOR(pg_catalog.>) 0 THEN
-        IF (CASE WHEN pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'off' THEN quorate.fired_early() END) THEN
+        IF pg_catalog.current_setting('transaction_read_only') OPERATOR(pg_catalog.=) 'on' THEN
+            late := true;
+        ELSIF quorate.fired_early() THEN
             SET CONSTRAINTS quorate.check_draws DEFERRED;
             PERFORM quorate.watch_draws(NEW.log);
             RETURN NULL;
         END IF;
     END IF;
-    noted := pg_catalog.set_config('quorate.wrote', '', true) OPERATOR(pg_catalog.||) pg_catalog.pg_stat_force_next_flush()::pg_catalog.text OPERATOR(pg_catalog.||)
-        CASE WHEN pg_catalog.starts_with(pg_catalog.current_setting('backtrace_functions'), 'quorate_passed') THEN pg_catalog.set_config('backtrace_functions', '', true) END;
+    PERFORM FROM pg_catalog.pg_cursor() c WHERE c.is_holdable;
+    IF FOUND OR late THEN
+        PERFORM quorate.open_last_check(NEW.log);
+    END IF;
+    FOUND := pg_catalog.pg_stat_force_next_flush() IS NULL; -- an assignment costs less than PERFORM
     RETURN NULL;
 END $$;
 
@@ -302,5 +354,9 @@ BEGIN
     IF NOT EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = 'quorate.commit_check'::pg_catalog.regclass AND t.tgname = 'check_draws') THEN
         CREATE CONSTRAINT TRIGGER check_draws AFTER INSERT ON quorate.commit_check INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION quorate.check_draws();
         ALTER TABLE quorate.commit_check ENABLE ALWAYS TRIGGER check_draws;
+    END IF;
+    IF NOT EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE t.tgrelid = 'quorate.last_check'::pg_catalog.regclass AND t.tgname = 'check_draws_again') THEN
+        CREATE CONSTRAINT TRIGGER check_draws_again AFTER INSERT ON quorate.last_check INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION quorate.check_draws_again();
+        ALTER TABLE quorate.last_check ENABLE ALWAYS TRIGGER check_draws_again;
     END IF;
 END $$;

@@ -241,7 +241,7 @@ BEGIN
     END IF;
     PERFORM quorate.ddl_end(TG_TAG, caller);
     IF beside THEN
-        PERFORM quorate.place_parts();
+        PERFORM quorate.place_parts(), quorate.note_drawers();
     END IF;
     IF current_setting('quorate.announced', true) <> pg_current_xact_id_if_assigned()::text THEN
         PERFORM quorate.announce();

@@ -45,7 +45,7 @@ DROP FUNCTION IF EXISTS
     quorate.refuse_overtaken(), quorate.refuse_unfixed_times(text, text, oid[]), quorate.report_at_level(), quorate.require_level(integer, text),
     quorate.restore_marks(text[], text[]), quorate.run_with_loans(oid, text, text), quorate.send_relations(boolean),
     quorate.sends_unreported_in(name), quorate.set_exempt(oid[], boolean), quorate.settings_of_calls(text), quorate.shows_time(text),
-    quorate.slow_down(integer), quorate.take_names(), quorate.told_id(), quorate.varying(pg_node_tree), quorate.varying_conversions(),
+    quorate.slow_down(integer), quorate.snapshot_may_hide_draws(oid[]), quorate.take_names(), quorate.told_id(), quorate.varying(pg_node_tree), quorate.varying_conversions(),
     quorate.varying_text(text), quorate.varying_using(text), quorate.watch_drops(), quorate.watch_long_commands(), quorate.watch_types(),
     quorate.whole_row_clause(name, oid), quorate.with_fixed_times(text, text, oid[]), quorate.with_temporary_functions(text),
     quorate.write_report(oid, text, text), quorate_fence.announce(), quorate_fence.announce_changes(),

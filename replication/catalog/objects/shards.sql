@@ -327,6 +327,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     was_apart boolean;
 BEGIN
+    PERFORM quorate.note_deferring();
     SELECT s.apart INTO was_apart FROM quorate.shard s WHERE s.name = place_shard.shard AND s.decided = place_shard.decided;
     IF FOUND THEN
         PERFORM quorate.make_gate(shard, number), quorate.make_tell_id(), quorate.make_fence(), quorate.make_present_shard_of();
