@@ -117,6 +117,15 @@ func TestDrawsUnderAnOldSnapshot(t *testing.T) {
 			}
 		})
 	}
+	t.Run("imported", func(t *testing.T) {
+		exporter, client := postgrestest.Connect(t, s, "postgres"), postgrestest.Connect(t, s, "postgres")
+		postgrestest.Exec(t, exporter, "BEGIN ISOLATION LEVEL REPEATABLE READ")
+		snapshot := query[string](t, exporter, "SELECT pg_export_snapshot()")
+		postgrestest.Exec(t, admin, "CREATE SEQUENCE newest")
+		postgrestest.Exec(t, client, "SELECT pg_sequence_parameters('newest'::regclass), pg_stat_force_next_flush()",
+			"BEGIN ISOLATION LEVEL REPEATABLE READ", "SET TRANSACTION SNAPSHOT '"+snapshot+"'", "INSERT INTO eu.t VALUES (nextval('newest'))")
+		refused(t, client, "0A000", "COMMIT")
+	})
 }
 
 // Once the last shard is dropped, a write takes the short cut of the fence again. Its id still names the log.

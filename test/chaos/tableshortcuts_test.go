@@ -17,14 +17,17 @@ var mutantsOfShortCuts = []mutant{
 	{
 		name:    "a sequence that the snapshot lacks is not drawn from",
 		breaks:  "the statistics acquit a transaction that has drawn from a sequence which is newer than its snapshot",
-		objects: []edit{{"draws", "index'::regclass) > 0", "index'::regclass) < 0"}},
+		objects: []edit{{"draws", " AND quorate.snapshot_may_hide_draws() THEN", " AND false THEN"}},
 		tests:   []string{"replication/catalog TestDrawsUnderAnOldSnapshot/new_sequence"},
 	},
 	{
-		name:    "an old snapshot knows a sequence's shard",
-		breaks:  "the statistics acquit a transaction that has drawn from a sequence which has left its shard since its snapshot",
-		objects: []edit{{"draws", "shard := quorate.present_shard_of(schema);", "shard := coalesce((SELECT s.name FROM quorate.shard s WHERE schema = ANY (s.schemas)), '');"}},
-		tests:   []string{"replication/catalog TestDrawsUnderAnOldSnapshot/new_shard"},
+		name:   "an old snapshot knows a sequence's shard",
+		breaks: "the statistics acquit a transaction that has drawn from a sequence which has left its shard since its snapshot",
+		objects: []edit{
+			{"draws", "shard := quorate.present_shard_of(schema);", "shard := coalesce((SELECT s.name FROM quorate.shard s WHERE schema = ANY (s.schemas)), '');"},
+			{"shards", ", quorate.note_sequence_change();", ";"},
+		},
+		tests: []string{"replication/catalog TestDrawsUnderAnOldSnapshot/new_shard"},
 	},
 	{
 		name:   "a moved sequence is no reason to search",

@@ -45,12 +45,21 @@ BEGIN
       WHERE NOT EXISTS (SELECT FROM pg_proc p WHERE p.oid = to_regprocedure('quorate.present_shard_of(text)') AND p.prosrc = due.body);
 END $make$;
 
--- snapshot_may_hide_draws is for a transaction that keeps its snapshot, which may lack a newer sequence. The session cannot have
--- cached such a sequence's row of pg_sequence, so nextval has searched that catalog's index, which the statistics count.
+-- sequence_changed holds the newest id of a transaction that has created or altered a sequence beside shards, or placed a shard.
+CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.sequence_changed;
+
+CREATE OR REPLACE FUNCTION quorate.note_sequence_change() RETURNS bigint
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS
+$$ SELECT quorate.setval('quorate.sequence_changed', greatest(pg_current_xact_id()::text::bigint, pg_sequence_last_value('quorate.sequence_changed'))) $$;
+
+-- snapshot_may_hide_draws is for a transaction that keeps its snapshot, which may lack a newer sequence or its cache. Of two changes at
+-- the same moment, sequence_changed may keep the older. But unless the snapshot was imported, the session cannot have cached such a
+-- sequence's row of pg_sequence, so nextval has searched that catalog's index, which the statistics count.
 CREATE OR REPLACE FUNCTION quorate.snapshot_may_hide_draws() RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN pg_stat_get_xact_numscans('pg_sequence_seqrelid_index'::regclass) > 0 OR current_setting('ignore_system_indexes') = 'on';
+    RETURN coalesce(pg_sequence_last_value('quorate.sequence_changed'), 0) >= pg_snapshot_xmin(pg_current_snapshot())::text::bigint
+        OR pg_stat_get_xact_numscans('pg_sequence_seqrelid_index'::regclass) > 0 OR current_setting('ignore_system_indexes') = 'on';
 END $$;
 
 -- draws_only_from is true if the running transaction has certainly drawn only from sequences of a log, and keeps their
@@ -279,8 +288,9 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.note_drawers() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    PERFORM quorate.note_deferring() FROM pg_event_trigger_ddl_commands() d
-      WHERE d.classid = 'pg_trigger'::regclass AND (SELECT t.tgdeferrable FROM pg_trigger t WHERE t.oid = d.objid LIMIT 1);
+    PERFORM CASE d.object_type WHEN 'trigger' THEN quorate.note_deferring() IS NULL ELSE quorate.note_sequence_change() IS NULL END
+       FROM pg_event_trigger_ddl_commands() d WHERE d.object_type = 'sequence' AND d.schema_name <> 'pg_temp'
+         OR d.object_type = 'trigger' AND (SELECT t.tgdeferrable FROM pg_trigger t WHERE t.oid = d.objid LIMIT 1);
 END $$;
 
 CREATE OR REPLACE FUNCTION quorate.queue_last_check(log name, portal name) RETURNS void

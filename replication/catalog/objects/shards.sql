@@ -347,7 +347,7 @@ BEGIN
         UPDATE quorate.shard s SET schemas = ARRAY(SELECT n FROM unnest(s.schemas) n WHERE n <> ALL (place_shard.schemas))
          WHERE s.name <> place_shard.shard AND s.schemas && place_shard.schemas;
     END IF;
-    PERFORM quorate.make_tell_id(), quorate.make_fence(), quorate.make_present_shard_of(), quorate.place_fences(shard);
+    PERFORM quorate.make_tell_id(), quorate.make_fence(), quorate.make_present_shard_of(), quorate.place_fences(shard), quorate.note_sequence_change();
 END $$;
 
 -- move_gate opens a shard's gate for a log or, without one, closes it. Like open_fence
