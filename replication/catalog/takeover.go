@@ -110,3 +110,25 @@ func awaitTransactions(ctx context.Context, conn *pgx.Conn, which string, within
 		}
 	}
 }
+
+// AwaitUnentered returns when the transactions have ended that passed the fence before the first shard was created. Nothing
+// checks which logs they write in or draw from, so no shard may get a log before.
+func AwaitUnentered(ctx context.Context, conn *pgx.Conn, within time.Duration) error {
+	var first bool
+	var left string
+	err := conn.QueryRow(ctx, "SELECT EXISTS (SELECT FROM quorate.unentered)").Scan(&first)
+	if err == nil && first {
+		left, err = awaitTransactions(ctx, conn, holdersOfFence+" AND NOT "+hasEntered, within)
+	}
+	var pids string
+	if err == nil && left != "" {
+		err = conn.QueryRow(ctx, "SELECT coalesce(string_agg(s.pid::text, ', '), '') FROM ("+candidates+left+") s", pgx.QueryExecModeExec, conn.Config().Database).Scan(&pids)
+	}
+	if err != nil {
+		return fmt.Errorf("wait for transactions that are older than the shards: %w", err)
+	}
+	if pids != "" {
+		return fmt.Errorf("transactions that wrote before the first shard was created are still open (pid %s): unfold the shard when they have ended", pids)
+	}
+	return nil
+}

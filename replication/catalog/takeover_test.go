@@ -1,6 +1,8 @@
 package catalog_test
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
@@ -46,4 +48,27 @@ func TestTakeOverSequences(t *testing.T) {
 		t.Error("a transaction has stored a value that it drew while the shard was led elsewhere")
 	}
 	postgrestest.Exec(t, neighbour, "COMMIT")
+}
+
+// The first shard gets no log while a transaction is open that has written without entering one.
+func TestAwaitUnentered(t *testing.T) {
+	t.Parallel()
+	s, own := installed(t)
+	open(t, own, 1)
+	older, newer := postgrestest.Connect(t, s, "postgres"), postgrestest.Connect(t, s, "postgres")
+	postgrestest.Exec(t, older, "CREATE SCHEMA eu; CREATE TABLE t (id int)", "BEGIN", "UPDATE t SET id = 1")
+	place(t, own, eu)
+	postgrestest.Exec(t, newer, "BEGIN", "INSERT INTO t VALUES (1)")
+	if err := catalog.AwaitUnentered(ctx(t), own, 0); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("(pid %d)", older.PgConn().PID())) {
+		t.Errorf("with the older transaction: %v", err)
+	}
+	postgrestest.Exec(t, older, "COMMIT")
+	if err := catalog.AwaitUnentered(ctx(t), own, 0); err != nil {
+		t.Errorf("without it: %v", err)
+	}
+	place(t, own, apart(eu))
+	postgrestest.Exec(t, older, "BEGIN", "CREATE TEMP TABLE scratch (id int)")
+	if err := catalog.AwaitUnentered(ctx(t), own, 0); err != nil {
+		t.Errorf("once a shard has had a log: %v", err)
+	}
 }

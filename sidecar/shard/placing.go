@@ -123,6 +123,16 @@ func (s *Shard) CheckLeader(leader string) error {
 	return nil
 }
 
+// olderWritersWithin bounds the wait of AwaitOlderWriters.
+const olderWritersWithin = 10 * time.Second
+
+// AwaitOlderWriters precedes SetApart, while no client is held. See catalog.AwaitUnentered.
+func (s *Shard) AwaitOlderWriters(ctx context.Context) error {
+	return s.decides(ctx, func(ctx context.Context, se *Session, _ paxosgroup.Ballot) error {
+		return catalog.AwaitUnentered(ctx, se.ctl, olderWritersWithin)
+	})
+}
+
 // SetApart gives a folded shard a log of its own. It returns since when this region has not
 // taken the shard's writes.
 func (s *Shard) SetApart(ctx context.Context, name string) (closed time.Time, err error) {

@@ -318,6 +318,10 @@ BEGIN
     PERFORM quorate.place_parts();
 END $$;
 
+-- unentered has a row from the creation of the first shard until a shard gets a log. Meanwhile transactions may be open that have
+-- passed the fence of a single log, and so have entered none: see catalog.AwaitUnentered.
+CREATE UNLOGGED TABLE IF NOT EXISTS quorate.unentered ();
+
 -- place_shard records a shard as the log has it. The first call makes its gate, closed. A dropped one has no schemas.
 --
 -- A call for a shard that is recorded so already only mends. It leaves main's fence on the tables that
@@ -337,6 +341,11 @@ BEGIN
             PERFORM quorate.place_parts();
         END IF;
         RETURN;
+    END IF;
+    IF apart THEN
+        DELETE FROM quorate.unentered;
+    ELSIF NOT quorate.has_shards() THEN
+        INSERT INTO quorate.unentered DEFAULT VALUES;
     END IF;
     INSERT INTO quorate.shard AS s VALUES (shard, number, coalesce(schemas, '{}'), leader, apart, decided, quorate.make_gate(shard, number))
     ON CONFLICT ON CONSTRAINT shard_pkey DO UPDATE SET schemas = excluded.schemas, leader = excluded.leader, apart = excluded.apart, decided = excluded.decided, fence = excluded.fence

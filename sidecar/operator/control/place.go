@@ -174,6 +174,9 @@ func (p *Placer) prepareMove(ctx context.Context, x *shard.Shard, apart bool) (e
 		if err := x.AwaitLeader(ctx); err != nil {
 			return err
 		}
+		if err := p.main.AwaitOlderWriters(ctx); err != nil {
+			return err
+		}
 		return shard.AwaitNextWriter(ctx, p.main, x)
 	})
 	if err != nil {
