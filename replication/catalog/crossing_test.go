@@ -1,6 +1,9 @@
 package catalog_test
 
 import (
+	"math/rand/v2"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -34,5 +37,48 @@ func TestSequencesThatCrossShards(t *testing.T) {
 			t.Errorf("%s: %q, %v, want %q", tc.name, got, err, tc.want)
 		}
 		postgrestest.Exec(t, client, "DROP TABLE eu.t", "DROP SCHEMA m CASCADE")
+	}
+}
+
+// A schema change looks only at what it has touched. After any of them, the fences of partitions must be in place as if it had looked at
+// everything, and it must have passed the gate of each folded shard that it has newly joined with another.
+func TestTouchedMissesNothing(t *testing.T) {
+	t.Parallel()
+	s, own := installed(t)
+	client := postgrestest.Connect(t, s, "postgres")
+	open(t, own, 1)
+	postgrestest.Exec(t, client, "CREATE SCHEMA eu; CREATE SCHEMA us; CREATE SEQUENCE s; CREATE SEQUENCE eu.s; CREATE DOMAIN d AS int; CREATE DOMAIN eu.d AS int")
+	place(t, own, eu, us)
+	openGate(t, own, eu, 1, 0)
+	openGate(t, own, us, 1, 0)
+	commands := []string{ // @ is a table, % a schema, # a bound
+		"CREATE TABLE @ (k int PRIMARY KEY, v %.d)", "CREATE TABLE @ (k int PRIMARY KEY, v %.d) PARTITION BY LIST (k)",
+		"CREATE TABLE @ PARTITION OF @ #", "CREATE TABLE @ PARTITION OF @ # PARTITION BY LIST (k)", "ALTER TABLE @ ATTACH PARTITION @ #", "ALTER TABLE @ DETACH PARTITION @",
+		"ALTER TABLE @ ADD FOREIGN KEY (k) REFERENCES @", "ALTER TABLE @ INHERIT @", "ALTER TABLE @ ALTER v SET DEFAULT nextval('%.s')", "ALTER TABLE @ ALTER v DROP DEFAULT",
+		"ALTER DOMAIN %.d SET DEFAULT nextval('%.s')", "ALTER DOMAIN %.d DROP DEFAULT", "ALTER TABLE @ SET SCHEMA %", "DROP TABLE @ CASCADE",
+	}
+	const crossings = "SELECT ARRAY(SELECT c::text FROM quorate.crossing c WHERE 'eu' IN (c.shard, c.other_shard))"
+	r := rand.New(rand.NewPCG(1, 0))
+	pick := func(from ...string) string { return from[r.IntN(len(from))] }
+	var before []string
+	for done := 0; done < 250; {
+		sql := regexp.MustCompile("[@%#]").ReplaceAllStringFunc(pick(commands...), func(sign string) string {
+			return map[string]string{"@": pick("public", "eu", "us") + "." + pick("a", "b"), "%": pick("public", "eu"), "#": pick("DEFAULT", "FOR VALUES IN (1)", "FOR VALUES IN (2)")}[sign]
+		})
+		if _, err := client.Exec(ctx(t), "BEGIN; "+sql); err != nil {
+			postgrestest.Exec(t, client, "ROLLBACK")
+			continue
+		}
+		done++
+		passed := holds(t, client, "gate_2")
+		postgrestest.Exec(t, client, "COMMIT")
+		after := query[[]string](t, own, crossings)
+		if i := slices.IndexFunc(after, func(c string) bool { return !slices.Contains(before, c) }); i >= 0 && !passed {
+			t.Fatalf("%s has made %s without passing the gate", sql, after[i])
+		}
+		before = after
+		if wrong := query[string](t, own, "SELECT coalesce(string_agg(relation::regclass::text, ' '), '') FROM quorate.misplaced_among(quorate.all_relations())"); wrong != "" {
+			t.Fatalf("after %s, these tables have the wrong fence: %s", sql, wrong)
+		}
 	}
 }

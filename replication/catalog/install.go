@@ -44,6 +44,7 @@ var objectFiles = []string{
 	"brake",
 	"early",
 	"shards",
+	"crossings",
 	"position",
 	"shard_indexes",
 	"session",

@@ -127,11 +127,8 @@ func PlaceFences(ctx context.Context, conn *pgx.Conn, shard string) error {
 // Crossing returns what keeps a shard from having a log of its own; empty: nothing.
 func Crossing(ctx context.Context, conn *pgx.Conn, shard string) (string, error) {
 	var found string
-	b := &pgx.Batch{} // one transaction
-	b.Queue("SELECT pg_catalog.set_config('jit', 'off', true)")
-	b.Queue(`SELECT format('%s joins %s (shard %s) and %s (shard %s)', c.what, c.one, coalesce(c.shard, quorate.shard()), c.other, coalesce(c.other_shard, quorate.shard()))
-		FROM quorate.crossing c WHERE $1 IN (c.shard, c.other_shard) ORDER BY 1 LIMIT 1`, shard).QueryRow(func(row pgx.Row) error { return row.Scan(&found) })
-	err := conn.SendBatch(ctx, b).Close()
+	err := conn.QueryRow(ctx, `SELECT format('%s joins %s (shard %s) and %s (shard %s)', c.what, c.one, coalesce(c.shard, quorate.shard()), c.other, coalesce(c.other_shard, quorate.shard()))
+		FROM quorate.crossing c WHERE $1 IN (c.shard, c.other_shard) ORDER BY 1 LIMIT 1`, shard).Scan(&found)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return "", nil
 	}

@@ -210,6 +210,12 @@ func TestShards(t *testing.T) {
 				}
 			}
 		}
+		postgrestest.Exec(t, client, "CREATE FUNCTION moves() RETURNS void LANGUAGE sql AS 'ALTER SEQUENCE eu.numbers SET SCHEMA public'")
+		for _, hidden := range []string{"ALTER SEQUENCE eu.numbers SET /* */ SCHEMA public", "SELECT moves()", "DO $$ BEGIN EXECUTE 'ALTER SEQUENCE eu.numbers SET SC' || 'HEMA public'; END $$"} {
+			if e := refused(t, client, "0A000", hidden); !strings.Contains(e.Message, "belongs to shard eu") {
+				t.Errorf("%s: %s", hidden, e.Message)
+			}
+		}
 		postgrestest.Exec(t, client, "CREATE SCHEMA another", "ALTER SEQUENCE our_numbers SET SCHEMA another", "ALTER VIEW our_view SET SCHEMA another", "ALTER TYPE our_pair SET SCHEMA another",
 			"ALTER FUNCTION our_one SET SCHEMA another", "DROP SCHEMA another CASCADE")
 	})

@@ -20,7 +20,7 @@ var mutantsOfShards = []mutant{
 	{
 		name:    "shards may be joined",
 		breaks:  "foreign keys and the like may join shards that have logs of their own",
-		objects: []edit{{"shards", "s.name IN (c.shard, c.other_shard) AND s.apart LIMIT 1", "false LIMIT 1"}},
+		objects: []edit{{"crossings", "IF crossed.apart THEN", "CONTINUE WHEN crossed.apart; IF false THEN"}},
 		tests:   []string{"replication/catalog TestShards/orphan_across_shards"},
 	},
 	{
@@ -32,7 +32,7 @@ var mutantsOfShards = []mutant{
 	{
 		name:    "schema changes pass no gate",
 		breaks:  "a shard changes its log while a transaction is open that has changed its schema",
-		objects: []edit{{"shards", "PERFORM quorate.enter(reached.shard, tag);\n    END LOOP;\n    PERFORM quorate.enter(quorate.shard(), tag);\n    SELECT", "    END LOOP;\n    PERFORM quorate.enter(quorate.shard(), tag);\n    SELECT"}},
+		objects: []edit{{"shards", "PERFORM quorate.enter(reached.shard, tag);\n    END LOOP;\n    PERFORM quorate.enter(quorate.shard(), tag);\n    -- What moves", "    END LOOP;\n    PERFORM quorate.enter(quorate.shard(), tag);\n    -- What moves"}},
 		tests:   []string{"replication/catalog TestShards/while_it_is_set_apart/alter_open_during_unfold"},
 	},
 	{

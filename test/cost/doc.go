@@ -24,6 +24,8 @@
 //   - In another sandbox, for one command of a mixed migration: the statements that each server runs, also
 //     within functions, and the pages that the command uses. `-only migration` counts only this, and `-tables 10000`
 //     puts the second migration beside that many tables instead of 1 000.
+//   - On one server, the pages of such a command beside shards with 100 and with 3 000 tables, without shards, and after they
+//     are dropped. `-only tenants` counts only this.
 //
 // A figure without a limit is a failure, and so is a limit without a figure, a negative figure, a zero for
 // work that is always done, or a missing tool.

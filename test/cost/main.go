@@ -28,12 +28,13 @@ const (
 	regionsPart      = "regions"
 	instructionsPart = "instructions"
 	migrationPart    = "migration"
+	tenantsPart      = "tenants"
 	furtherPart      = "further"
 	memoryPart       = "memory"
 	consumersPart    = "consumers"
 )
 
-var parts = []string{regionsPart, instructionsPart, furtherPart, migrationPart, memoryPart, consumersPart}
+var parts = []string{regionsPart, instructionsPart, furtherPart, migrationPart, tenantsPart, memoryPart, consumersPart}
 
 // options are the flags.
 type options struct {
@@ -116,6 +117,11 @@ func run(ctx context.Context, o options) (err error) {
 			return errors.Join(c.countMigrations(ctx, report, o.tables, o.verbose), c.stop(ctx))
 		})
 		if err != nil {
+			return err
+		}
+	}
+	if o.counts(tenantsPart) {
+		if err := inDirectory(func(dir string) error { return countTenants(ctx, dir, report) }); err != nil {
 			return err
 		}
 	}

@@ -141,7 +141,7 @@ BEGIN
         -- Count them, because scripts of extensions use ALTER EXTENSION too.
         PERFORM set_config('quorate.in_extension', (greatest(nullif(current_setting('quorate.in_extension', true), '')::integer, 0) + 1)::text, true),
                 -- Beside shards each of its commands is examined, see refuse_reach.
-                set_config('quorate.in_script', CASE WHEN EXISTS (SELECT FROM quorate.shard) THEN '' ELSE 'on' END, true);
+                set_config('quorate.in_script', CASE WHEN EXISTS (SELECT FROM quorate.live_shard) THEN '' ELSE 'on' END, true);
     ELSIF tag = 'REFRESH MATERIALIZED VIEW' THEN
         PERFORM set_config('quorate.in_refresh', 'on', true);
     ELSIF tag = 'CREATE SUBSCRIPTION' THEN
@@ -156,7 +156,7 @@ BEGIN
         opened := quorate.is_open();
         IF opened THEN
             SELECT s.beside, NOT s.beside AND (SELECT l.changed FROM quorate.globals_look l) INTO beside, changed
-              FROM (SELECT EXISTS (SELECT FROM quorate.shard) AS beside) s;
+              FROM (SELECT EXISTS (SELECT FROM quorate.live_shard) AS beside) s;
         END IF;
         -- Compare the query string last: it can be long, and this runs for each command
         -- in it.
@@ -192,8 +192,11 @@ BEGIN
     IF tag = 'CREATE INDEX' THEN
         PERFORM quorate.index_starts(tag);
     ELSIF tag LIKE 'ALTER %' AND beside IS DISTINCT FROM false THEN
-        IF EXISTS (SELECT FROM quorate.shard) THEN
-            PERFORM set_config('quorate.residents', quorate.residents()::text, true); -- see quorate.reached
+        IF EXISTS (SELECT FROM quorate.live_shard) THEN
+            context := quorate.english_context(3);
+            IF coalesce(quorate.running_text(tag, context) ~* '\mset\s*(schema\M|/\*|--)' COLLATE "C", true) THEN
+                PERFORM set_config('quorate.residents', coalesce(quorate.residents(), '{}')::text, true); -- see quorate.reached
+            END IF;
         END IF;
     END IF;
     -- A concurrent command on an index must be the first to write. A concurrent refresh takes back the settings of its own commands.
@@ -368,7 +371,7 @@ DECLARE
     superuser text;
     building  boolean;
 BEGIN
-    SELECT EXISTS (SELECT FROM quorate.shard), (SELECT a.rolsuper::text FROM pg_authid a WHERE a.rolname = caller->>'role'),
+    SELECT EXISTS (SELECT FROM quorate.live_shard), (SELECT a.rolsuper::text FROM pg_authid a WHERE a.rolname = caller->>'role'),
            EXISTS (SELECT FROM quorate.running_build b WHERE b.index IS NOT NULL) INTO beside, superuser, building;
     IF current_setting('quorate.outer_notes', true) <> '' THEN
         PERFORM quorate.refuse_within_rewrite(tag, statement), quorate.refuse_if_restricted(tag);

@@ -212,7 +212,7 @@ BEGIN
         IF text_of IS NULL THEN
             RETURN NULL;
         END IF;
-        IF EXISTS (SELECT FROM quorate.shard) THEN
+        IF EXISTS (SELECT FROM quorate.live_shard) THEN
             PERFORM quorate.enter(quorate.shard(), tag), quorate.send_globals(); -- it may name a new role
         END IF;
     END IF;

@@ -219,7 +219,7 @@ BEGIN
     ELSIF TG_TAG = 'CREATE INDEX' THEN
         PERFORM quorate.index_ends(TG_TAG); -- before send_globals, which would send it as a repaired one
     END IF;
-    beside := EXISTS (SELECT FROM quorate.shard);
+    beside := EXISTS (SELECT FROM quorate.live_shard);
     IF beside AND NOT quorate.enter_own(TG_TAG, caller->>'search_path') THEN
         PERFORM quorate.refuse_reach(TG_TAG);
     END IF;
@@ -241,7 +241,7 @@ BEGIN
     END IF;
     PERFORM quorate.ddl_end(TG_TAG, caller);
     IF beside THEN
-        PERFORM quorate.place_parts(), quorate.note_drawers();
+        PERFORM quorate.place_parts(quorate.touched(TG_TAG)), quorate.note_drawers();
     END IF;
     IF current_setting('quorate.announced', true) <> pg_current_xact_id_if_assigned()::text THEN
         PERFORM quorate.announce();

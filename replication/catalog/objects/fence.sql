@@ -9,10 +9,17 @@ CREATE TABLE IF NOT EXISTS quorate.shard (
     fence   oid NOT NULL             -- the function behind the fence of its tables
 );
 
--- has_shards reports whether a transaction has a choice of logs or gates. A dropped shard keeps its row, but is folded and has no schemas.
+-- live_shard leaves out the dropped ones, which keep their rows, but are folded and have no schemas. To replace it would wait for writers.
+DO $$ BEGIN
+    IF pg_catalog.to_regclass('quorate.live_shard') IS NULL THEN
+        CREATE VIEW quorate.live_shard AS SELECT s.name FROM quorate.shard s WHERE s.apart OR s.schemas <> '{}';
+    END IF;
+END $$;
+
+-- has_shards reports whether a transaction has a choice of logs or gates. What runs for each schema change reads the view itself.
 CREATE OR REPLACE FUNCTION quorate.has_shards() RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS
-$$ BEGIN RETURN EXISTS (SELECT FROM quorate.shard s WHERE s.apart OR s.schemas <> '{}'); END $$;
+$$ BEGIN RETURN EXISTS (SELECT FROM quorate.live_shard); END $$;
 
 -- open_view shows quorate.open to the fence, which runs with the client's rights. To replace it would wait for writers.
 DO $$ BEGIN

@@ -28,6 +28,8 @@ WITH gone AS (
 free AS (DELETE FROM pg_catalog.pg_depend d USING gone g WHERE d.classid = g.tableoid AND d.objid = g.oid)
 UPDATE pg_catalog.pg_class c SET relhastriggers = true WHERE c.oid IN (SELECT g.tgrelid FROM gone g);
 
+DROP VIEW IF EXISTS quorate.misplaced, quorate.spanning;
+
 -- These take a view and a trigger of Quorate's own with them.
 DROP FUNCTION IF EXISTS quorate.carries_labels(), quorate.replace_log_columns() CASCADE;
 
@@ -41,7 +43,7 @@ DROP FUNCTION IF EXISTS
     quorate.inspect_tables(text, oid[], oid[], boolean), quorate.keep_event_trigger(name), quorate.keep_globals(text[], text[]),
     quorate.large_object_functions(), quorate.lock_object(oid, oid), quorate.lock_objects(text), quorate.missing_values(oid[]),
     quorate.named(text, text), quorate.named_grant(text), quorate.new_privileges(), quorate.object_keys(text, text[], text[], text[]),
-    quorate.owns_something(oid), quorate.record_footprint(text, jsonb, text), quorate.refills(text, text), quorate.refuse_large_objects(),
+    quorate.owns_something(oid), quorate.place_parts(), quorate.record_footprint(text, jsonb, text), quorate.refills(text, text), quorate.refuse_large_objects(),
     quorate.refuse_overtaken(), quorate.refuse_unfixed_times(text, text, oid[]), quorate.report_at_level(), quorate.require_level(integer, text),
     quorate.restore_marks(text[], text[]), quorate.run_with_loans(oid, text, text), quorate.send_relations(boolean),
     quorate.sends_unreported_in(name), quorate.set_exempt(oid[], boolean), quorate.settings_of_calls(text), quorate.shows_time(text),

@@ -403,7 +403,7 @@ BEGIN
     IF reassigned IS NULL AND indexes IS NULL AND quorate.has_sent(mark) THEN
         RETURN false;
     END IF;
-    IF client AND EXISTS (SELECT FROM quorate.shard) THEN
+    IF client AND EXISTS (SELECT FROM quorate.live_shard) THEN
         PERFORM quorate.enter(quorate.shard(), 'a change of roles or settings'); -- they go into its log
     END IF;
     IF quorate.is_further() THEN

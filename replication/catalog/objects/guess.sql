@@ -102,7 +102,7 @@ BEGIN
         RETURN;
     ELSIF quorate.lost_features() <> '{}' OR quorate.script_runs() THEN -- whose role may be a superuser
         RETURN;
-    ELSIF EXISTS (SELECT FROM quorate.shard) THEN
+    ELSIF EXISTS (SELECT FROM quorate.live_shard) THEN
         PERFORM quorate.enter(quorate.shard(), TG_TAG);
     END IF;
     PERFORM quorate.send('quorate.ddl.guess', json_build_object('version', 1, 'role', caller->>'role',

@@ -70,13 +70,25 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     ours     quorate.shard;
     borrowed text;
+    written  text;
+    indexes  oid[]; -- that the command may name
 BEGIN
     IF tag = 'DROP INDEX' THEN
         -- Afterwards nothing says what the index used. CONCURRENTLY takes several transactions.
+        written := quorate.english_context(3);
+        written := quorate.running_text(tag, written);
+        IF written !~* 'u&' COLLATE "C" THEN
+            indexes := ARRAY(SELECT c.oid FROM unnest(quorate.tokens_of(written)) t, LATERAL (SELECT parse_ident(t, false) WHERE t !~ '^[(),%]$' OFFSET 0) n (parts),
+                                    LATERAL (SELECT c.oid FROM pg_class c WHERE c.relname = n.parts[cardinality(n.parts)]::name AND c.relkind IN ('i', 'I')
+                                                AND (cardinality(n.parts) = 1 OR c.relnamespace = to_regnamespace(quote_ident(n.parts[cardinality(n.parts) - 1]))) OFFSET 0) c);
+        ELSE
+            indexes := ARRAY(SELECT c.oid FROM pg_class c WHERE c.relkind IN ('i', 'I'));
+        END IF;
         SELECT string_agg(i.oid::text, ' ') INTO borrowed
-          FROM (SELECT DISTINCT c.oid, s FROM quorate.shard s JOIN pg_namespace n ON n.nspname = ANY (s.schemas) JOIN pg_class c ON c.relnamespace = n.oid AND c.relkind IN ('i', 'I')
-                  JOIN pg_depend d ON d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.refclassid <> 'pg_class'::regclass AND d.refobjid >= 16384
-                 WHERE s.apart) i
+          FROM (SELECT c.oid, s FROM unnest(indexes) o, LATERAL (SELECT c.oid, c.relnamespace FROM pg_class c WHERE c.oid = o OFFSET 0) c, quorate.shard s
+                 WHERE s.apart AND (SELECT n.nspname FROM pg_namespace n WHERE n.oid = c.relnamespace) = ANY (s.schemas) AND EXISTS (
+                       SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.refclassid <> 'pg_class'::regclass AND d.refobjid::bigint >= 16384 OFFSET 0)
+                OFFSET 0) i
          WHERE EXISTS (SELECT FROM quorate.uses(i.oid, i.s) u WHERE u.is_foreign);
         PERFORM set_config('quorate.borrowing', coalesce(borrowed, ''), false);
     END IF;

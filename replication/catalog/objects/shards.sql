@@ -236,36 +236,52 @@ BEGIN
     RETURN NEW;
 END $$;
 
--- spanning lists the parts of partitioned tables that have parts in several shards, with one
--- of these shards that has a log of its own.
-CREATE OR REPLACE VIEW quorate.spanning AS
-    WITH parts AS (
-        SELECT c.oid AS relation, c.relkind = 'p' AS parent, pg_catalog.pg_partition_root(c.oid) AS root, coalesce(s.number, 1) AS number,
-               CASE WHEN s.apart THEN s.name END AS apart
-          FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace LEFT JOIN quorate.shard s ON n.nspname = ANY (s.schemas)
-         WHERE c.relkind = 'p' OR c.relkind = 'r' AND c.relispartition)
-    SELECT p.relation, p.parent, p.number, t.apart FROM parts p
-      JOIN (SELECT p.root, min(p.apart) AS apart FROM parts p GROUP BY p.root HAVING count(DISTINCT p.number) > 1) t USING (root);
+-- spanning_parts returns the tables that have these triggers, or null.
+CREATE OR REPLACE FUNCTION quorate.spanning_parts() RETURNS oid[]
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+BEGIN
+    RETURN (SELECT array_agg((SELECT t.tgrelid FROM pg_trigger t WHERE t.oid = d.objid LIMIT 1))
+              FROM (SELECT 'parent' UNION ALL SELECT 'row_1' UNION ALL SELECT 'row_' || s.number FROM quorate.shard s) f (name),
+                   LATERAL (SELECT d.objid FROM pg_depend d WHERE d.refclassid = 'pg_proc'::regclass AND d.refobjid = to_regprocedure(format('quorate_fence.%s()', f.name))
+                               AND d.classid IS NOT DISTINCT FROM 'pg_trigger'::regclass OFFSET 0) d); -- see quorate.crossings
+END $$;
 
--- misplaced lists the tables whose triggers do not fit that: due is the function of
--- quorate_fence that belongs there, null for the ordinary fence alone.
-CREATE OR REPLACE VIEW quorate.misplaced AS
-    SELECT coalesce(p.relation, t.tgrelid) AS relation, p.due, coalesce(p.apart, (SELECT s.name FROM pg_catalog.pg_class c
-             JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace JOIN quorate.shard s ON n.nspname = ANY (s.schemas) AND s.apart WHERE c.oid = t.tgrelid)) AS apart
-      FROM (SELECT p.relation, p.apart, CASE WHEN p.parent THEN 'parent' ELSE 'row_' || p.number END AS due FROM quorate.spanning p) p
-      FULL JOIN (SELECT t.tgrelid, CASE WHEN t.tgenabled = 'A' AND t.tgisinternal THEN f.proname END AS proname FROM pg_catalog.pg_trigger t JOIN pg_catalog.pg_proc f ON f.oid = t.tgfoid
-                  WHERE t.tgname = 'quorate_row' OR t.tgname = 'quorate_fence' AND t.tgfoid = 'quorate_fence.parent()'::pg_catalog.regprocedure) t ON t.tgrelid = p.relation
-     WHERE p.due IS DISTINCT FROM t.proname;
+-- all_parts returns those, and all that may need them.
+CREATE OR REPLACE FUNCTION quorate.all_parts() RETURNS oid[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS
+$$ SELECT ARRAY(SELECT c.oid FROM pg_class c WHERE c.relkind = 'p' OR c.relkind = 'r' AND c.relispartition UNION SELECT unnest(quorate.spanning_parts())) $$;
+
+-- misplaced_among lists the tables whose triggers do not fit that, among some that include whole trees of partitions. due is the function
+-- of quorate_fence that belongs there, null for the ordinary fence alone. apart is a shard with a log of its own that the table is
+-- in, or that its tree reaches.
+CREATE OR REPLACE FUNCTION quorate.misplaced_among(relations oid[]) RETURNS TABLE (relation oid, parent boolean, due text, apart text)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+#variable_conflict use_column
+BEGIN
+    RETURN QUERY
+    WITH tables AS ( -- With OFFSET each is looked up by itself.
+        SELECT c.oid, c.relkind = 'p' AS parent, coalesce(pg_partition_root(c.oid), c.oid) AS root, coalesce(s.number, 1) AS number, CASE WHEN s.apart THEN s.name END AS apart
+          FROM unnest(relations) r (oid), LATERAL (SELECT * FROM pg_class c WHERE c.oid = r.oid AND c.relkind IN ('r', 'p') OFFSET 0) c
+          LEFT JOIN LATERAL (SELECT s.* FROM quorate.shard s WHERE (SELECT n.nspname FROM pg_namespace n WHERE n.oid = c.relnamespace) = ANY (s.schemas) OFFSET 0) s ON true),
+    fitting AS (
+        SELECT t.oid, t.parent, min(t.apart) OVER tree AS apart,
+               CASE WHEN min(t.number) OVER tree = max(t.number) OVER tree THEN NULL WHEN t.parent THEN 'parent' ELSE 'row_' || t.number END AS due
+          FROM tables t WINDOW tree AS (PARTITION BY t.root))
+    SELECT f.oid, f.parent, f.due, f.apart FROM fitting f WHERE f.due IS DISTINCT FROM (
+        SELECT (SELECT p.proname FROM pg_proc p WHERE p.oid = t.tgfoid) FROM pg_trigger t
+         WHERE t.tgrelid = f.oid AND t.tgname = CASE WHEN f.parent THEN 'quorate_fence' ELSE 'quorate_row' END::name AND t.tgenabled = 'A' AND t.tgisinternal
+           AND (NOT f.parent OR t.tgfoid = 'quorate_fence.parent()'::regprocedure) LIMIT 1);
+END $$;
 
 -- place_parts puts that right. It keeps writers out of the tables meanwhile.
-CREATE OR REPLACE FUNCTION quorate.place_parts() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION quorate.place_parts(relations oid[]) RETURNS void
+LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     part     record;
     function oid;
 BEGIN
-    FOR part IN SELECT m.relation, CASE WHEN m.due IS NOT NULL THEN to_regprocedure(format('quorate_fence.%s()', m.due)) END AS due, c.relkind = 'p' AS parent
-                  FROM quorate.misplaced m JOIN pg_class c ON c.oid = m.relation ORDER BY m.relation LOOP
+    FOR part IN SELECT m.relation, CASE WHEN m.due IS NOT NULL THEN to_regprocedure(format('quorate_fence.%s()', m.due)) END AS due, m.parent
+                  FROM quorate.misplaced_among(relations) m ORDER BY m.relation LOOP
         EXECUTE format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', part.relation::regclass);
         IF part.parent THEN
             function := coalesce(part.due, (SELECT s.fence FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace JOIN quorate.shard s ON n.nspname = ANY (s.schemas)
@@ -315,7 +331,7 @@ BEGIN
         EXECUTE format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', relation::regclass);
         PERFORM quorate.change_fence(fence, due);
     END LOOP;
-    PERFORM quorate.place_parts();
+    PERFORM quorate.place_parts(quorate.all_parts());
 END $$;
 
 -- unentered has a row from the creation of the first shard until a shard gets a log. Meanwhile transactions may be open that have
@@ -338,7 +354,7 @@ BEGIN
         IF was_apart THEN
             PERFORM quorate.place_fences(shard);
         ELSE
-            PERFORM quorate.place_parts();
+            PERFORM quorate.place_parts(quorate.all_parts());
         END IF;
         RETURN;
     END IF;
@@ -403,48 +419,43 @@ BEGIN
     RETURN true;
 END $$;
 
--- crossing lists what keeps a shard from having a log of its own: constraints, defaults
--- and the like that join its tables with those of another shard. Two leaders would break
--- them without an error. Read it with jit off: the server would compile it for seconds.
-CREATE OR REPLACE VIEW quorate.crossing AS
-    WITH RECURSIVE tables AS (
-        SELECT c.oid, s.name AS shard FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
-          LEFT JOIN quorate.shard s ON n.nspname = ANY (s.schemas)
-         WHERE c.relkind IN ('r', 'p', 'S', 'm') AND c.relpersistence <> 't' AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'quorate')),
-    -- the domains whose default draws from a sequence; one over another has a copy of its default
-    domains (type, sequence) AS (
-        SELECT q.objid, q.refobjid FROM pg_catalog.pg_sequence s
-          JOIN pg_catalog.pg_depend q ON q.refclassid = 'pg_catalog.pg_class'::regclass AND q.refobjid = s.seqrelid AND q.classid = 'pg_catalog.pg_type'::regclass),
-    -- the sequences that fill a table's columns, also when rows are written through its parents
-    filled (what, relation, sequence) AS (
-        SELECT CASE WHEN d.oid IS NULL THEN 'an identity column' ELSE 'a default' END, p.partrelid, s.seqrelid FROM pg_catalog.pg_partitioned_table p
-          LEFT JOIN LATERAL (SELECT d.oid FROM pg_catalog.pg_attrdef d WHERE d.adrelid = p.partrelid UNION ALL SELECT NULL) d ON true, LATERAL (
-            SELECT q.refobjid FROM pg_catalog.pg_depend q WHERE q.classid = 'pg_catalog.pg_attrdef'::regclass AND q.objid = d.oid AND q.refclassid = 'pg_catalog.pg_class'::regclass
-            UNION ALL SELECT q.objid FROM pg_catalog.pg_depend q WHERE d.oid IS NULL AND q.refclassid = 'pg_catalog.pg_class'::regclass AND q.refobjid = p.partrelid
-               AND q.classid = 'pg_catalog.pg_class'::regclass AND q.deptype = 'i') q (oid)
-          JOIN pg_catalog.pg_sequence s ON s.seqrelid = q.oid
-        UNION SELECT 'the default of a domain', a.attrelid, d.sequence FROM domains d
-          JOIN pg_catalog.pg_depend q ON q.refclassid = 'pg_catalog.pg_type'::regclass AND q.refobjid = d.type AND q.classid = 'pg_catalog.pg_class'::regclass
-          JOIN pg_catalog.pg_attribute a ON a.attrelid = q.objid AND a.attnum = q.objsubid AND NOT a.atthasdef
-          JOIN pg_catalog.pg_class c ON c.oid = a.attrelid AND c.relkind IN ('r', 'p')
-        UNION SELECT f.what, i.inhrelid, f.sequence FROM filled f JOIN pg_catalog.pg_inherits i ON i.inhparent = f.relation),
-    joined (what, one, other) AS (
-        SELECT 'foreign key ' || f.conname, f.conrelid, f.confrelid FROM pg_catalog.pg_constraint f WHERE f.contype = 'f'
-        UNION ALL SELECT 'inheritance', i.inhrelid, i.inhparent FROM pg_catalog.pg_inherits i JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid AND NOT c.relispartition
-        UNION ALL SELECT 'a default', d.adrelid, q.refobjid FROM pg_catalog.pg_attrdef d
-          JOIN pg_catalog.pg_depend q ON q.classid = 'pg_catalog.pg_attrdef'::regclass AND q.objid = d.oid AND q.refclassid = 'pg_catalog.pg_class'::regclass
-        UNION ALL SELECT f.what, f.relation, f.sequence FROM filled f
-        UNION ALL SELECT 'the owner of a sequence', q.objid, q.refobjid FROM pg_catalog.pg_depend q
-          JOIN pg_catalog.pg_class c ON c.oid = q.objid AND c.relkind = 'S'
-         WHERE q.classid = 'pg_catalog.pg_class'::regclass AND q.refclassid = 'pg_catalog.pg_class'::regclass AND q.deptype IN ('a', 'i')
-        UNION ALL SELECT 'a materialized view', r.ev_class, q.refobjid FROM pg_catalog.pg_rewrite r JOIN pg_catalog.pg_class c ON c.oid = r.ev_class AND c.relkind = 'm'
-          JOIN pg_catalog.pg_depend q ON q.classid = 'pg_catalog.pg_rewrite'::regclass AND q.objid = r.oid AND q.refclassid = 'pg_catalog.pg_class'::regclass)
-    SELECT DISTINCT j.what, j.one::regclass::text AS one, a.shard AS shard, j.other::regclass::text AS other, b.shard AS other_shard
-      FROM joined j JOIN tables a ON a.oid = j.one JOIN tables b ON b.oid = j.other
-     WHERE a.shard IS DISTINCT FROM b.shard;
+-- touched returns the relations whose place among the shards the running command may have changed, or null. They come with their
+-- whole trees of partitions, and with their heirs. The server reports neither a detached partition nor a dropped one's tree.
+CREATE OR REPLACE FUNCTION quorate.touched(tag text) RETURNS oid[]
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+DECLARE
+    named oid[];
+BEGIN
+    IF tag IN ('ALTER SCHEMA', 'ALTER EXTENSION') THEN
+        RETURN quorate.all_relations();
+    ELSIF tag IN ('DROP TABLE', 'DROP SCHEMA', 'DROP OWNED') THEN
+        named := quorate.spanning_parts();
+    ELSIF tag NOT IN ('COMMENT', 'GRANT', 'REVOKE') THEN
+        SELECT array_agg(r.oid) INTO named FROM pg_event_trigger_ddl_commands() d, LATERAL (
+            SELECT d.objid WHERE d.classid = 'pg_class'::regclass AND d.object_type NOT IN ('index', 'view')
+            UNION ALL -- the tables of a type, or with columns of a domain
+            SELECT q.objid FROM pg_depend q WHERE tag IN ('ALTER DOMAIN', 'ALTER TYPE') AND q.refclassid = 'pg_type'::regclass AND q.classid IS NOT DISTINCT FROM 'pg_class'::regclass
+               AND q.refobjid = CASE d.classid WHEN 'pg_type'::regclass THEN d.objid ELSE (SELECT c.reltype FROM pg_class c WHERE c.oid = d.objid LIMIT 1) END OFFSET 0) r (oid);
+        IF tag = 'ALTER TABLE' AND EXISTS (SELECT FROM pg_partitioned_table p WHERE p.partrelid = ANY (named)) THEN
+            named := named || quorate.spanning_parts();
+        END IF;
+    END IF;
+    IF named IS NULL THEN
+        RETURN NULL;
+    END IF;
+    RETURN ARRAY(SELECT quorate.family(ARRAY(SELECT coalesce(pg_partition_root(r), r)::oid FROM unnest(named) r)));
+END $$;
+
+-- running_text returns a query string that has the running command, or null if that is not known. context is as for this_statement.
+CREATE OR REPLACE FUNCTION quorate.running_text(tag text, context text) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN CASE WHEN coalesce(current_setting('quorate.in_extension', true), '') IN ('', '0') AND coalesce(context ^@ 'SQL statement "', true)
+        THEN quorate.running_query(tag, context) END;
+END $$;
 
 -- residents counts the objects in the schemas of shards beside main. After SET SCHEMA nothing
--- else says where an object was.
+-- else says where an object was. It runs only for a command that may say so.
 CREATE OR REPLACE FUNCTION quorate.residents() RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT jsonb_object_agg(n.nspname, (SELECT count(*) FROM pg_depend d WHERE d.refclassid = 'pg_namespace'::regclass AND d.refobjid = n.oid))
@@ -476,25 +487,25 @@ BEGIN
               JOIN pg_class c ON c.oid = o.relation AND c.relkind <> 'v' JOIN pg_namespace n ON n.oid = c.relnamespace AND n.nspname = ANY (s.schemas))
          OR (tag NOT LIKE 'CREATE %' OR tag IN ('CREATE FUNCTION', 'CREATE INDEX')) AND EXISTS (
             SELECT FROM quorate.built b WHERE b.classid = d.classid AND b.objid = d.objid AND b.schema = ANY (s.schemas) AND b.kind <> 'v'));
-    IF tag LIKE 'ALTER %' THEN -- SET SCHEMA
+    IF current_setting('quorate.residents', true) <> '' THEN -- SET SCHEMA
         RETURN QUERY SELECT s.name, s.apart, coalesce(quote_ident(b.schema) || substr(d.object_identity, length(quote_ident(d.schema_name)) + 1), d.object_identity)
-          FROM jsonb_each(nullif(current_setting('quorate.residents', true), '')::jsonb) b (schema, objects) JOIN jsonb_each(quorate.residents()) n (schema, objects) USING (schema)
+          FROM jsonb_each(current_setting('quorate.residents')::jsonb) b (schema, objects) JOIN jsonb_each(quorate.residents()) n (schema, objects) USING (schema)
           JOIN quorate.shard s ON b.schema = ANY (s.schemas), pg_event_trigger_ddl_commands() d WHERE n.objects < b.objects;
     END IF;
     -- A view takes a name that the shard's leader may give to an index.
     RETURN QUERY SELECT s.name, s.apart, d.object_identity FROM pg_event_trigger_ddl_commands() d JOIN quorate.shard s ON d.schema_name = ANY (s.schemas)
         JOIN pg_type t ON t.typrelid = d.objid AND quorate.is_own(t.xmin) WHERE d.object_type = 'view';
-    -- A change of what is partitioned over such a shard.
-    RETURN QUERY SELECT m.apart, true, m.relation::regclass::text FROM quorate.misplaced m WHERE m.apart IS NOT NULL;
     IF tag LIKE 'ALTER %' OR tag = 'CREATE VIEW' THEN -- a change of a row type that its tables use
         RETURN QUERY WITH RECURSIVE built (classid, objid) AS (
             SELECT d.classid, d.objid FROM pg_event_trigger_ddl_commands() d
              UNION SELECT x.classid, x.objid FROM built b, LATERAL (
                 SELECT q.classid, q.objid FROM pg_depend q
-                 WHERE q.refclassid = b.classid AND q.refobjid = b.objid AND q.classid IN ('pg_type'::regclass, 'pg_class'::regclass)
-                 UNION ALL SELECT 'pg_type'::regclass::oid, c.reltype FROM pg_class c WHERE b.classid = 'pg_class'::regclass AND c.oid = b.objid AND c.reltype <> 0) x)
-        SELECT s.name, s.apart, c.oid::regclass::text FROM built b JOIN pg_class c ON b.classid = 'pg_class'::regclass AND c.oid = b.objid AND c.relkind IN ('r', 'p', 'm', 'c')
-          JOIN pg_namespace n ON n.oid = c.relnamespace JOIN quorate.shard s ON n.nspname = ANY (s.schemas);
+                 WHERE q.refclassid = b.classid AND q.refobjid = b.objid AND q.classid::bigint IN ('pg_type'::regclass::bigint, 'pg_class'::regclass::bigint)
+                 UNION ALL SELECT 'pg_type'::regclass::oid, c.reltype FROM pg_class c WHERE b.classid = 'pg_class'::regclass AND c.oid = b.objid AND c.reltype <> 0 OFFSET 0) x)
+        SELECT s.name, s.apart, c.oid::regclass::text FROM built b, LATERAL ( -- With OFFSET each is looked up by itself.
+                   SELECT c.oid, (SELECT n.nspname FROM pg_namespace n WHERE n.oid = c.relnamespace) AS schema FROM pg_class c
+                    WHERE b.classid = 'pg_class'::regclass AND c.oid = b.objid AND c.relkind IN ('r', 'p', 'm', 'c') OFFSET 0) c
+          JOIN quorate.shard s ON c.schema = ANY (s.schemas);
     END IF;
 END $$;
 
@@ -505,9 +516,9 @@ CREATE OR REPLACE FUNCTION quorate.refuse_reach(tag text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
     reached record;
-    crossed record;
+    touched oid[];
 BEGIN
-    IF NOT EXISTS (SELECT FROM quorate.shard) OR quorate.is_replay() OR quorate.is_bookkeeping()
+    IF NOT EXISTS (SELECT FROM quorate.live_shard) OR quorate.is_replay() OR quorate.is_bookkeeping()
        OR NOT EXISTS (SELECT FROM pg_event_trigger_ddl_commands() d -- GRANT names no object
                        WHERE NOT coalesce(d.schema_name = 'pg_temp', d.object_identity ~ '\mpg_temp\.', false)) THEN
         RETURN;
@@ -528,6 +539,10 @@ BEGIN
                 HINT = 'Give the schema to main first, with "paxosctl shard move" or "paxosctl shard drop".';
         END IF;
     END IF;
+    touched := quorate.touched(tag);
+    IF touched IS NOT NULL THEN -- a change of what is partitioned over such a shard
+        PERFORM quorate.refuse_apart(tag, m.relation::regclass::text, m.apart) FROM quorate.misplaced_among(touched) m WHERE m.apart IS NOT NULL;
+    END IF;
     FOR reached IN SELECT r.shard, r.apart, min(r.object) AS object FROM quorate.reached(tag) r GROUP BY r.shard, r.apart ORDER BY r.apart DESC LOOP
         IF reached.apart THEN
             PERFORM quorate.refuse_apart(tag, reached.object, reached.shard);
@@ -535,19 +550,8 @@ BEGIN
         PERFORM quorate.enter(reached.shard, tag);
     END LOOP;
     PERFORM quorate.enter(quorate.shard(), tag);
-    SELECT * INTO crossed FROM quorate.crossing c JOIN quorate.shard s ON s.name IN (c.shard, c.other_shard) AND s.apart LIMIT 1;
-    IF FOUND THEN
-        RAISE EXCEPTION USING ERRCODE = '0A000',
-            MESSAGE = format('cannot execute %s: %s would join %s and %s, which are in two shards', tag, crossed.what, crossed.one, crossed.other),
-            HINT = format('Keep both in one shard, or fold shard %s.', crossed.name);
-    END IF;
-    -- What joins a folded shard from outside passes its gate too, so that an unfold waits for
-    -- this transaction, and then finds it.
-    IF EXISTS (SELECT FROM quorate.shard s WHERE NOT s.apart) THEN
-        FOR crossed IN SELECT DISTINCT s.name FROM quorate.crossing c JOIN quorate.shard s ON s.name IN (c.shard, c.other_shard) LOOP
-            PERFORM quorate.enter(crossed.name, tag);
-        END LOOP;
-    END IF;
+    -- What moves to another schema may leave behind what is built on it.
+    PERFORM quorate.refuse_crossings(tag, CASE WHEN current_setting('quorate.residents', true) <> '' THEN quorate.all_relations() ELSE touched END);
 END $$;
 
 -- refuse_drop is refuse_reach for what a command drops, with CASCADE too.
@@ -556,7 +560,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     reached record;
 BEGIN
-    IF NOT EXISTS (SELECT FROM quorate.shard) THEN
+    IF NOT EXISTS (SELECT FROM quorate.live_shard) THEN
         RETURN;
     END IF;
     IF quorate.is_replay() OR quorate.is_bookkeeping()

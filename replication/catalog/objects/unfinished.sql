@@ -131,7 +131,7 @@ BEGIN
      WHERE NOT i.indisvalid AND i.xmin = pg_current_xact_id()::xid AND x.object = i.indexrelid;
     FOR begun IN SELECT h.inhparent, h.inhrelid FROM pg_inherits h JOIN pg_class c ON c.oid = h.inhparent AND c.relpersistence <> 't'
                   WHERE h.inhdetachpending AND h.xmin = pg_current_xact_id()::xid LOOP
-        IF EXISTS (SELECT FROM quorate.shard) THEN
+        IF EXISTS (SELECT FROM quorate.live_shard) THEN
             FOREACH shard IN ARRAY ARRAY[quorate.shard_of(begun.inhparent), quorate.shard_of(begun.inhrelid)] LOOP
                 IF quorate.log_of(shard) <> quorate.shard() THEN
                     PERFORM quorate.refuse_apart('ALTER TABLE', begun.inhrelid::regclass::text, shard);
@@ -231,7 +231,7 @@ BEGIN
       WHERE i.indrelid = relation FOR SHARE OF i NOWAIT FOR KEY SHARE OF c, n NOWAIT;
     PERFORM FROM pg_inherits h WHERE h.inhparent = relation AND h.inhdetachpending FOR SHARE NOWAIT;
     IF quorate.log_is_behind(relation) THEN
-        IF EXISTS (SELECT FROM quorate.shard) THEN
+        IF EXISTS (SELECT FROM quorate.live_shard) THEN
             PERFORM quorate.enter(shard, 'CREATE INDEX');
         END IF;
         PERFORM quorate.send_table_state(relation);

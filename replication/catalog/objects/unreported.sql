@@ -150,7 +150,7 @@ BEGIN
         CONTINUE WHEN current_setting('transaction_isolation') <> 'read committed'
                   AND NOT EXISTS (SELECT FROM pg_class c WHERE c.oid = suspect AND quorate.row_age(c.xmin) <= age(pg_current_xact_id()::xid));
         BEGIN
-            IF EXISTS (SELECT FROM quorate.shard) THEN
+            IF EXISTS (SELECT FROM quorate.live_shard) THEN
                 PERFORM quorate.enter(shard, 'CREATE TABLE AS');
             END IF;
             PERFORM quorate.send_relation(suspect);
