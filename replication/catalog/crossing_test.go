@@ -82,3 +82,81 @@ func TestTouchedMissesNothing(t *testing.T) {
 		}
 	}
 }
+
+// A foreign key keeps a shard folded unless each row and the row that it refers to are in one shard.
+func TestKeysThatStayInAPartition(t *testing.T) {
+	t.Parallel()
+	s, own := installed(t)
+	client := postgrestest.Connect(t, s, "postgres")
+	open(t, own, 1)
+	postgrestest.Exec(t, client, "CREATE SCHEMA eu; CREATE ROLE app")
+	place(t, own, eu)
+	openGate(t, own, eu, 1, 0)
+	const alike = `CREATE TABLE orders (region text, id int, PRIMARY KEY (region, id)) PARTITION BY LIST (region);
+		CREATE TABLE items (id int, other text, region text, CONSTRAINT ordered FOREIGN KEY (region, id) REFERENCES orders ON DELETE CASCADE ON UPDATE CASCADE) PARTITION BY LIST (region);
+		CREATE TABLE orders_jp PARTITION OF orders FOR VALUES IN ('jp'); CREATE TABLE eu.orders PARTITION OF orders DEFAULT;
+		CREATE TABLE items_jp PARTITION OF items FOR VALUES IN ('jp'); CREATE TABLE eu.items PARTITION OF items DEFAULT`
+	const below = "CREATE TABLE middle PARTITION OF items DEFAULT PARTITION BY RANGE (id); CREATE TABLE eu.items PARTITION OF middle DEFAULT;"
+	const lastPartition = "CREATE TABLE eu.items PARTITION OF items DEFAULT"
+	for _, tc := range []struct {
+		name    string
+		changes []string
+		stays   bool
+	}{
+		{"alike", nil, true},
+		{"partitioned further", []string{lastPartition, below}, true},
+		{"to itself", []string{lastPartition, lastPartition + "; ALTER TABLE orders ADD up int, ADD FOREIGN KEY (region, up) REFERENCES orders"}, true},
+		{"by hash", []string{"LIST", "HASH", "FOR VALUES IN ('jp')", "FOR VALUES WITH (MODULUS 2, REMAINDER 0)", "DEFAULT", "FOR VALUES WITH (MODULUS 2, REMAINDER 1)"}, true},
+		{"a further partition in another shard", []string{lastPartition, below + "CREATE TABLE few PARTITION OF middle FOR VALUES FROM (1) TO (9)"}, false},
+		{"the key has another column", []string{"FOREIGN KEY (region,", "FOREIGN KEY (other,"}, false},
+		{"other bounds", []string{"OF items FOR VALUES IN ('jp')", "OF items FOR VALUES IN ('jp', 'kr')"}, false},
+		{"a missing partition", []string{"CREATE TABLE items_jp PARTITION OF items FOR VALUES IN ('jp');", ""}, false},
+		{"other shards", []string{"TABLE items_jp", "TABLE eu.items_jp"}, false},
+		{"another collation", []string{"CASCADE) PARTITION BY LIST (region)", `CASCADE) PARTITION BY LIST (region COLLATE "C")`}, false},
+		{"an expression", []string{"CASCADE) PARTITION BY LIST (region)", "CASCADE) PARTITION BY LIST (lower(region))"}, false},
+	} {
+		postgrestest.Exec(t, client, strings.NewReplacer(tc.changes...).Replace(alike))
+		found, err := catalog.Crossing(ctx(t), own, "eu")
+		if err != nil || tc.stays != (found == "") || strings.Count(found, "foreign key ordered joins") != strings.Count(found, "joins") {
+			t.Errorf("%s: %q, %v", tc.name, found, err)
+		}
+		postgrestest.Exec(t, client, "DROP TABLE items, orders")
+	}
+
+	t.Run("all keys are named", func(t *testing.T) {
+		postgrestest.Exec(t, client, "CREATE TABLE users (id int PRIMARY KEY); CREATE TABLE eu.notes (author int REFERENCES users, reader int REFERENCES users)", "SET ROLE app")
+		found, err := catalog.Crossing(ctx(t), own, "eu")
+		if n := query[int](t, client, "SELECT count(*)::int FROM quorate.crossing"); err != nil || n != 2 || strings.Count(found, "foreign key") != 2 {
+			t.Errorf("an ordinary role finds %d keys, and the refusal has %q, %v", n, found, err)
+		}
+		postgrestest.Exec(t, client, "RESET ROLE", "DROP TABLE eu.notes")
+	})
+
+	postgrestest.Exec(t, client, alike, "INSERT INTO orders VALUES ('jp', 1)")
+	if err := gate(eu).Close(ctx(t), own, 1, 1, 0); err != nil {
+		t.Fatal(err)
+	}
+	place(t, own, apart(eu))
+	openGate(t, own, apart(eu), 1, 0)
+	t.Run("no schema change makes the key cross", func(t *testing.T) {
+		refused(t, client, "0A000", "DROP TABLE items_jp")
+		refused(t, client, "0A000", "ALTER TABLE items DETACH PARTITION items_jp")
+		e := refused(t, client, "0A000", "CREATE TABLE notes (region text, a int, b int, FOREIGN KEY (region, a) REFERENCES eu.orders, FOREIGN KEY (region, b) REFERENCES eu.orders)")
+		if strings.Count(e.Detail, "foreign key") != 2 {
+			t.Errorf("the refusal has %q", e.Detail)
+		}
+	})
+	t.Run("the shard's leader enforces it", func(t *testing.T) {
+		refused(t, client, "0A000", "UPDATE orders SET region = 'fr' WHERE region = 'jp'")
+		if err := catalog.CloseFence(ctx(t), own, "main", 2, 1, 0, eu.Number); err != nil {
+			t.Fatal(err)
+		}
+		client := postgrestest.Connect(t, s, "postgres")
+		postgrestest.Exec(t, client, "INSERT INTO orders VALUES ('fr', 1); INSERT INTO items VALUES (1, '', 'fr')", "UPDATE orders SET id = 2 WHERE region = 'fr'")
+		refused(t, client, "23503", "INSERT INTO items VALUES (1, '', 'fr')")
+		postgrestest.Exec(t, client, "DELETE FROM orders WHERE region = 'fr'")
+		if n := query[int](t, client, "SELECT count(*)::int FROM items"); n != 0 {
+			t.Errorf("%d items are left of a deleted order", n)
+		}
+	})
+}

@@ -124,14 +124,11 @@ func PlaceFences(ctx context.Context, conn *pgx.Conn, shard string) error {
 	})
 }
 
-// Crossing returns what keeps a shard from having a log of its own; empty: nothing.
+// Crossing returns all that keeps a shard from having a log of its own, a line for each; empty: nothing.
 func Crossing(ctx context.Context, conn *pgx.Conn, shard string) (string, error) {
 	var found string
-	err := conn.QueryRow(ctx, `SELECT format('%s joins %s (shard %s) and %s (shard %s)', c.what, c.one, coalesce(c.shard, quorate.shard()), c.other, coalesce(c.other_shard, quorate.shard()))
-		FROM quorate.crossing c WHERE $1 IN (c.shard, c.other_shard) ORDER BY 1 LIMIT 1`, shard).Scan(&found)
-	if errors.Is(err, pgx.ErrNoRows) {
-		return "", nil
-	}
+	err := conn.QueryRow(ctx, `SELECT coalesce(string_agg(DISTINCT quorate.describe_crossing(c.what, c.one, c.shard, c.other, c.other_shard), E'\n'), '')
+		FROM quorate.crossing c WHERE $1 IN (c.shard, c.other_shard)`, shard).Scan(&found)
 	if err != nil {
 		return "", fmt.Errorf("look for what joins shard %s with others: %w", shard, err)
 	}

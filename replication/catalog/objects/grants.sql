@@ -16,7 +16,7 @@ CREATE OR REPLACE FUNCTION quorate.public_functions() RETURNS name[] LANGUAGE sq
     bare, end_of_statement, english_context, has_tag, nested_query, next_statement, running_query, says, split,
     check_loose_message, enter_large_objects, keep_messages, large_object_created, large_object_goes, large_object_of, large_object_opened,
     large_object_page, large_object_truncated, large_object_unlinked, large_object_written, refuse_overlap, enter_sequence, send_sequence,
-    answer, has_consumers, slot_answer, follower_snapshot, own_snapshot,
+    all_relations, crossings, answer, has_consumers, slot_answer, follower_snapshot, own_snapshot,
     backends, client_addr, gateway_client_addr, readable_among, require_own_id, whole_id, xact_status,
     followed_shard, refuse_position, replayed_until, wal_insert_lsn,
     can_renumber, columns, command_types, definition, detached, emptied_first, extensions, family, first_word,
@@ -37,7 +37,7 @@ LANGUAGE sql STABLE AS $$
     SELECT p.grantee, pg_catalog.unnest(p.privileges::text[]) FROM (VALUES
         (0::oid, '{USAGE}', kind = 'SCHEMA'),
         (0, '{EXECUTE}', kind = 'FUNCTION' AND (schema <> 'quorate' OR name = ANY (quorate.public_functions()))),
-        (0, '{SELECT}', kind = 'TABLE' AND name ~ '^(clients|lag|log|log_holds|log_mark|problems|regions|shards|slots|status|open_view|gate_[0-9]+_view)$'), -- the last for the fences of 0.9
+        (0, '{SELECT}', kind = 'TABLE' AND name ~ '^(clients|crossing|lag|log|log_holds|log_mark|problems|regions|shards|slots|status|open_view|gate_[0-9]+_view)$'), -- the last for the fences of 0.9
         (0, '{SELECT}', kind = 'SEQUENCE' AND name IN ('brake', 'opened', 'opened_below', 'reached')),
         ('pg_monitor'::pg_catalog.regrole, '{SELECT}', kind = 'TABLE' AND name = 'history'),
         (sidecar, '{SELECT}', kind = 'TABLE' AND name ~ '^(level|open|shard|slot_state|version|gate_[0-9]+)$'),

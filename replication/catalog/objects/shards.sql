@@ -578,6 +578,9 @@ BEGIN
         PERFORM quorate.enter(reached.shard, tag);
     END LOOP;
     PERFORM quorate.enter(quorate.shard(), tag);
+    IF tag IN ('DROP TABLE', 'DROP SCHEMA', 'DROP OWNED') THEN -- A default partition gets the rows of a dropped one.
+        PERFORM quorate.refuse_crossings(tag, quorate.touched(tag));
+    END IF;
 END $$;
 
 CREATE OR REPLACE FUNCTION quorate.refuse_apart(tag text, object text, shard text) RETURNS void
