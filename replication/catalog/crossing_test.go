@@ -160,3 +160,28 @@ func TestKeysThatStayInAPartition(t *testing.T) {
 		}
 	})
 }
+
+func TestUnloggedSequenceBesideShards(t *testing.T) {
+	t.Parallel()
+	s, own := installed(t)
+	client := postgrestest.Connect(t, s, "postgres")
+	open(t, own, 1)
+	postgrestest.Exec(t, client, "CREATE SCHEMA eu")
+	place(t, own, eu)
+	openGate(t, own, eu, 1, 0)
+	for _, name := range []string{"tickets", "eu.tickets"} {
+		postgrestest.Exec(t, client, "CREATE UNLOGGED SEQUENCE "+name)
+		if found, err := catalog.Crossing(ctx(t), own, "eu"); err != nil || !strings.HasSuffix(found, "ALTER SEQUENCE "+name+" SET LOGGED") {
+			t.Errorf("%s: %q, %v", name, found, err)
+		}
+		postgrestest.Exec(t, client, "ALTER SEQUENCE "+name+" SET LOGGED")
+	}
+	place(t, own, apart(eu))
+	postgrestest.Exec(t, client, "CREATE UNLOGGED TABLE cache (a serial, b int GENERATED ALWAYS AS IDENTITY)", "CREATE TEMP SEQUENCE mine")
+	for _, sql := range []string{"CREATE UNLOGGED SEQUENCE more", "ALTER SEQUENCE tickets SET UNLOGGED", "ALTER SEQUENCE cache_a_seq OWNED BY NONE"} {
+		refused(t, client, "0A000", sql)
+	}
+	if found, err := catalog.Crossing(ctx(t), own, "eu"); err != nil || found != "" {
+		t.Errorf("%q, %v", found, err)
+	}
+}

@@ -49,7 +49,7 @@ SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off 
 BEGIN
     RETURN QUERY
     WITH RECURSIVE given AS (
-        SELECT c.* FROM unnest(relations) r (oid), LATERAL (SELECT c.oid, c.relkind, c.relispartition FROM pg_class c WHERE c.oid = r.oid OFFSET 0) c),
+        SELECT c.* FROM unnest(relations) r (oid), LATERAL (SELECT c.oid, c.relkind, c.relispartition, c.relpersistence FROM pg_class c WHERE c.oid = r.oid OFFSET 0) c),
     -- each table with those through which its rows are written
     through (relation, source) AS (
         SELECT g.oid, g.oid FROM given g WHERE g.relkind IN ('r', 'p')
@@ -90,13 +90,21 @@ BEGIN
          WHERE j.one <> j.other AND a.shard IS DISTINCT FROM b.shard),
     staying AS MATERIALIZED (SELECT k.key FROM (SELECT DISTINCT c.key FROM crossed c WHERE c.key IS NOT NULL OFFSET 0) k WHERE quorate.stays_in_shards(k.key))
     SELECT DISTINCT coalesce(c.what, (SELECT 'foreign key ' || k.conname FROM pg_constraint k WHERE k.oid = c.key LIMIT 1)), c.one::regclass, c.shard, c.other::regclass, c.other_shard
-      FROM crossed c WHERE NOT EXISTS (SELECT FROM staying s WHERE s.key = c.key);
+      FROM crossed c WHERE NOT EXISTS (SELECT FROM staying s WHERE s.key = c.key)
+    UNION ALL
+    -- An unlogged sequence writes no WAL, so nothing stops a transaction that only draws from it in another shard's region. That is
+    -- how one is used that no column owns. So it joins its shard with all others.
+    SELECT 'an unlogged sequence', g.oid::regclass, j.shard, NULL, s.name
+      FROM given g, LATERAL (SELECT j.shard FROM quorate.joinable j WHERE j.oid = g.oid OFFSET 0) j, (SELECT s.name FROM quorate.live_shard s UNION ALL SELECT NULL) s
+     WHERE g.relkind = 'S' AND g.relpersistence = 'u' AND j.shard IS DISTINCT FROM s.name AND NOT EXISTS (
+           SELECT FROM pg_depend q WHERE q.classid = 'pg_class'::regclass AND q.objid = g.oid AND q.refobjsubid > 0 AND q.deptype IN ('a', 'i') OFFSET 0);
 END $$;
 
 -- describe_crossing says what is in the way, in a sentence for the refusals.
 CREATE OR REPLACE FUNCTION quorate.describe_crossing(what text, one text, shard text, other text, other_shard text) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT format('%s joins %s (shard %s) and %s (shard %s)', what, one, coalesce(shard, quorate.shard()), other, coalesce(other_shard, quorate.shard()))
+    SELECT CASE WHEN other IS NULL THEN format('two regions would hand out the values of unlogged sequence %s, unless you run ALTER SEQUENCE %1$s SET LOGGED', one)
+        ELSE format('%s joins %s (shard %s) and %s (shard %s)', what, one, coalesce(shard, quorate.shard()), other, coalesce(other_shard, quorate.shard())) END
 $$;
 
 -- crossing lists all that keeps shards from having logs of their own.
@@ -113,6 +121,10 @@ BEGIN
     FOR crossed IN SELECT DISTINCT ON (s.apart, s.name) s.name, s.apart, c.* FROM quorate.crossings(relations) c JOIN quorate.shard s ON s.name IN (c.shard, c.other_shard)
                     ORDER BY s.apart DESC, s.name LOOP
         IF crossed.apart THEN
+            IF crossed.other IS NULL THEN
+                RAISE EXCEPTION USING ERRCODE = '0A000', HINT = 'Make the sequence logged, or let a column own it.',
+                    MESSAGE = format('cannot execute %s: beside shard %s, two regions would hand out the values of unlogged sequence %s', tag, crossed.name, crossed.one);
+            END IF;
             RAISE EXCEPTION USING ERRCODE = '0A000',
                 MESSAGE = format('cannot execute %s: %s would join %s and %s, which are in two shards', tag, crossed.what, crossed.one, crossed.other),
                 DETAIL = (SELECT string_agg(DISTINCT quorate.describe_crossing(c.what, c.one::text, c.shard, c.other::text, c.other_shard), E'\n')
