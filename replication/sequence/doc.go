@@ -31,5 +31,5 @@
 // ahead and before they are used up. A sequence that a transaction creates is
 // not visible to a sample before its commit is released; NoteStored
 // covers those, as far as their values were stored. Unlogged sequences
-// write no WAL and are marked at the beginning of a term and at a planned transfer only.
+// write no WAL and are marked only at the beginning of a term, at a planned transfer, and when their shard changes logs.
 package sequence

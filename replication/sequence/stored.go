@@ -37,6 +37,15 @@ func (in Schemas) arguments() []any {
 	return []any{append([]string{}, in.Only...), append([]string{}, in.Except...)}
 }
 
+// AnyUnlogged reports whether one of some schemas has an unlogged sequence.
+func AnyUnlogged(ctx context.Context, conn *pgx.Conn, schemas []string) (some bool, err error) {
+	err = conn.QueryRow(ctx, "SELECT EXISTS ("+listQuery+" AND c.relpersistence = 'u' AND n.nspname = ANY ($1::text[]))", schemas).Scan(&some)
+	if err != nil {
+		return false, fmt.Errorf("look for unlogged sequences: %w", err)
+	}
+	return some, nil
+}
+
 // Restore moves each sequence that is behind its last mark, or behind a value that NoteStored has
 // remembered, before the region hands out its values. It reads no table of the application. Nothing
 // else may set these sequences meanwhile, not even Apply.

@@ -124,10 +124,34 @@ func (se *Session) raiseToLastMarks(ctx context.Context) error {
 // with which the shard leaves this log. When it returns nil,
 // the last mark has been proposed, and sessions that draw values are ended as on a follower.
 func (se *Session) releaseSequences(ctx context.Context, x *Shard, term paxosgroup.Ballot) error {
+	if err := se.markUnlogged(ctx, x); err != nil {
+		return fmt.Errorf("mark the unlogged sequences of shard %s: %w", x.name, err)
+	}
 	se.mu.Update(func() { se.set.Directory().Release(x, term) })
 	if err := se.set.AwaitMarks(ctx, []entry.Database{entry.FirstDatabase}, never); err != nil {
 		se.mu.Update(func() { se.set.Directory().Release(x, paxosgroup.Ballot{}) })
 		return fmt.Errorf("wait for the last sequence marks of shard %s: %w", x.name, err)
 	}
 	return nil
+}
+
+// markUnlogged has all sequences read and marked if a shard has unlogged ones, whose moves the WAL does not show.
+func (se *Session) markUnlogged(ctx context.Context, x *Shard) error {
+	se.mu.Lock()
+	schemas := x.placed.Schemas
+	se.mu.Unlock()
+	var some bool
+	err := se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		some, err = sequence.AnyUnlogged(ctx, conn, schemas)
+		return err
+	})
+	if err != nil || !some {
+		return err
+	}
+	se.mu.Update(func() {
+		if marks := se.set.Directory().Marks; marks.Tracker != nil { // the first sample for another tracker reads all
+			marks.Tracker = marks.Tracker.Without(func(string) bool { return false })
+		}
+	})
+	return se.set.AwaitMarks(ctx, []entry.Database{entry.FirstDatabase}, never)
 }
