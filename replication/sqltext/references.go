@@ -114,23 +114,31 @@ func (ts tokens) relationAt(i int) (r relation, last int) {
 	if alias.is("as") {
 		alias = ts.at(i + 2)
 	}
-	r.alias = alias.text
+	if alias.identifier() && !alias.isAny("where", "join", "on", "for", "left", "right", "inner", "full", "cross", "natural", "using", "order", "limit", "offset", "fetch", "into", "tablesample") {
+		r.alias = alias.text
+	}
 	return r, i
 }
 
 // query is one SELECT, without its subqueries.
 type query struct {
 	relations []relation
-	xmin      bool // it uses a column of that name without its table,
-	otherXmin bool // which may be an alias, a variable or the column of a join
+	hidden    []relation // a WITH query of the statement has the same name
+	within    *query     // that has it in its FROM clause, and so may lock its rows
+	locks     bool       // it has FOR UPDATE or a similar clause for all its relations
+	lockedOf  []string   // the names after OF in such a clause
+	xmin      bool       // it uses a column of that name without its table,
+	otherXmin bool       // which may be an alias, a variable or the column of a join
 }
 
 // bracket is where the reader of a statement stands within one pair of them.
 type bracket struct {
 	*query
-	noFrom  bool // FROM belongs to a function or to FETCH here
+	outer   *query // that has the bracket in its FROM clause
+	noFrom  bool   // FROM belongs to a function or to FETCH here
 	inFrom  bool
 	expects bool // a relation
+	joins   bool // USING begins the FROM clause of a DELETE or a MERGE
 }
 
 // relations finds the references of a statement to relations.
@@ -169,29 +177,53 @@ func (ts tokens) queries() (all []*query, xminOf map[string]bool) {
 		switch {
 		case t.isAny("(", "["):
 			stack = append(stack, bracket{query: b.query, noFrom: before.isAny("extract", "substring", "trim", "overlay"), inFrom: expected, expects: expected})
+			if expected || i == 0 {
+				stack[len(stack)-1].outer = b.query
+			}
 		case t.isAny(")", "]"):
 			stack = stack[:max(1, len(stack)-1)]
 		case t.identifier() && t.text == "xmin" && !expected:
 			ts.noteXmin(i, b.query, xminOf)
 		case before.isAny(".", "as") && !t.isAny("select", "table"): // any keyword can be a name there
 		case t.isAny("select", "perform", "values", "with", "table"):
-			*b = bracket{query: &query{}, expects: t.is("table"), inFrom: t.is("with") && b.inFrom && !expected} // as in WITH ORDINALITY
+			*b = bracket{query: &query{within: b.outer}, outer: b.outer, expects: t.is("table"), inFrom: t.is("with") && b.inFrom && !expected} // as in WITH ORDINALITY
 			all = append(all, b.query)
 		case t.is("from") && !b.noFrom && !before.isAny("distinct", "delete"), t.is("join"), t.is(",") && b.inFrom:
 			b.inFrom, b.expects, b.otherXmin = true, true, b.otherXmin || t.is("join")
-		case t.isAny("where", "group", "having", "window", "order", "limit", "offset", "fetch", "move", "for", "into", "loop", "returning"):
+		case t.is("delete") && ts.at(i+1).is("from"), t.is("merge") && ts.at(i+1).is("into"):
+			b.joins = true
+		case t.is("using") && b.joins:
+			b.inFrom, b.expects, b.joins = true, true, false
+		case t.is("for") && ts.at(i+1).isAny("update", "share", "no", "key"):
+			b.inFrom = false
+			ts.noteLock(i, b.query)
+		case t.is("set") && before.is("update"), t.isAny("where", "group", "having", "window", "order", "limit", "offset", "fetch", "move", "for", "into", "loop", "returning"):
 			b.inFrom, b.noFrom = false, b.noFrom || t.isAny("fetch", "move")
 		case expected && t.isAny("only", "lateral"):
 			b.expects = true
 		case expected && t.identifier():
 			var one relation
 			one, i = ts.relationAt(i)
-			if from, named := common[one.name]; !ts.at(i+1).is("(") && (!named || i < from || one.schema != "") {
+			switch from, named := common[one.name]; {
+			case ts.at(i + 1).is("("):
+			case !named || i < from || one.schema != "":
 				b.relations = append(b.relations, one)
+			default:
+				b.hidden = append(b.hidden, one)
 			}
 		}
 	}
 	return all, xminOf
+}
+
+// noteLock takes the locking clause that begins at an index.
+func (ts tokens) noteLock(i int, q *query) {
+	for i++; ts.at(i).isAny("update", "share", "no", "key"); i++ {
+	}
+	q.locks = q.locks || !ts.at(i).is("of")
+	for ; ts.at(i).isAny("of", ","); i += 2 {
+		q.lockedOf = append(q.lockedOf, ts.at(i+1).text)
+	}
 }
 
 // noteCommon notes the name of a WITH query that stands at an index, with the index from which it hides a relation.

@@ -14,3 +14,13 @@ func EachWord(text []byte, f func(word []byte, end int)) {
 		}
 	}
 }
+
+// Identifiers returns those of a text, as the catalog would have them.
+func Identifiers(text string) (all []string) {
+	for _, t := range lex(text, false) {
+		if t.identifier() {
+			all = append(all, t.text)
+		}
+	}
+	return all
+}

@@ -10,6 +10,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/notify"
+	"quorate/sidecar/gateway/reach"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/postgres/pgwire"
@@ -31,6 +32,7 @@ type database struct {
 
 	routines       atomic.Pointer[state.Survey] // in this region's server; nil: there is none, or it was not asked yet
 	schema         surveyedSchema
+	borrowed       atomic.Pointer[reach.Map] // in a region without a database; see borrowMaps
 	listenRoutines listenRoutines
 	served         localserver.Routines // for the sessions that this region's server runs
 	notifications  *notify.Hub
@@ -132,8 +134,11 @@ func (g *Gateway) followDatabase(ctx context.Context, d *database) {
 	var following sync.WaitGroup
 	defer following.Wait()
 	following.Go(func() { d.notifications.Run(ctx) })
-	if g.cfg.Database != nil && len(g.listeners) > 0 {
+	switch serves := len(g.listeners) > 0; {
+	case g.cfg.Database != nil && (serves || d == g.first && g.awaitBorrower(ctx)):
 		g.watchRoutines(ctx, d)
+	case g.cfg.Database == nil && serves && d == g.first:
+		g.borrowMaps(ctx)
 	}
 	d.noteSurveyed()
 }

@@ -15,7 +15,8 @@
 // package verdict says what became of its request (recover.go). Between two transactions a session also
 // gets the notifications of other regions, from package notify. Package replicationslots stands between the
 // gateway and the server in the sessions of roles that may use the cluster's replication slots. Package databasecommand
-// has the leader make way for commands on databases. Package standby says what a follower must refuse. The sessions with one database share surveys and notifications (databases.go).
+// has the leader make way for commands on databases. Package standby says what a follower must refuse, and package reach which
+// other shards a request reads. The sessions with one database share surveys and notifications (databases.go).
 //
 // A COMMIT normally waits in the server until a majority has it. Where it has not, four things can hold its
 // answer. The answer meets them in this order, the first three in the server's region:

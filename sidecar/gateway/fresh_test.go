@@ -10,6 +10,34 @@ import (
 	"time"
 )
 
+// While requests have a bound, none but the first waits. The looks end with the requests.
+func TestBoundIsKeptInTheBackground(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const bound = time.Second
+		var looks atomic.Int32
+		f := &freshness{look: func(context.Context) error {
+			looks.Add(1)
+			time.Sleep(300 * time.Millisecond)
+			return nil
+		}}
+		f.keepWithin(bound, nil)
+		if err := f.await(t.Context(), time.Now().Add(-bound)); err != nil {
+			t.Fatal(err)
+		}
+		for pause := time.Millisecond; pause < keptFor; pause += pause / 8 {
+			time.Sleep(pause)
+			if f.keepWithin(bound, nil); !f.shows(time.Now().Add(-bound)) {
+				t.Fatalf("a request waits after a pause of %v", pause)
+			}
+		}
+		time.Sleep(keptFor + 2*bound)
+		before := looks.Load()
+		if time.Sleep(time.Hour); looks.Load() != before {
+			t.Error("the looks go on without requests")
+		}
+	})
+}
+
 func TestFreshness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var looks atomic.Int32

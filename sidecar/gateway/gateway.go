@@ -3,7 +3,6 @@ package gateway
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -18,6 +17,7 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/gateway/balancer"
 	"quorate/sidecar/gateway/localserver"
+	"quorate/sidecar/gateway/reach/reachpb"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/host/config"
@@ -72,6 +72,7 @@ type Gateway struct {
 	refusals  *refusal.Log
 	listeners []listener
 	serving   sync.WaitGroup
+	stopped   chan struct{} // is closed when Run ends
 }
 
 type listener struct {
@@ -91,13 +92,8 @@ func New(cfg Config) *Gateway {
 		Registry: cfg.Registry, Logger: cfg.Logger})
 	g.router = &routing.Router{Region: region, Leaders: g.leaders, Local: g.local, Dial: cfg.Peers.Conn, HasLeft: cfg.HasLeft,
 		LeaderWait: cmp.Or(cfg.leaderWait, routing.LeaderWait)}
-	g.new = &freshness{look: func(ctx context.Context) error {
-		shards := g.leaders.Joined()
-		if shards == nil {
-			return errors.New("the sidecar has not joined the cluster yet")
-		}
-		return shards.Fresh(ctx)
-	}}
+	g.new = &freshness{look: func(ctx context.Context) error { return g.lookHere(ctx, share{}) }}
+	g.stopped = make(chan struct{})
 	g.balancers, g.refusals = cfg.Region.Gateway.Balancers(), refusal.NewLog(cfg.Logger)
 	g.first = &database{notifications: g.newHub()}
 	g.further = databases{added: make(chan struct{}, 1), all: map[entry.Database]*database{}}
@@ -115,10 +111,11 @@ func (g *Gateway) Join(s routing.Shards, clusterID uint64) {
 // Local returns the side of this region's server.
 func (g *Gateway) Local() *localserver.Server { return g.local }
 
-// Register offers this region's server and its notifications to the other regions' gateways.
+// Register offers this region's server, its notifications and its survey to the other regions' gateways.
 func (g *Gateway) Register(server *grpc.Server) {
 	g.local.Register(server)
 	g.first.notifications.Register(server)
+	reachpb.RegisterMapsServer(server, lender{gateway: g})
 }
 
 // portKeys name the ports in the configuration and in systemd's store.
@@ -168,6 +165,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 		g.serving.Go(func() { g.accept(ctx, l) })
 	}
 	<-ctx.Done()
+	close(g.stopped)
 	g.close()
 	g.serving.Wait()
 	g.pool.Close()

@@ -51,6 +51,7 @@ type election struct {
 	confirmed   func(context.Context) error // what Confirmed does; nil: nothing
 
 	behind atomic.Bool // replay does not show the newest commits
+	looks  []string    // the calls of Fresh, each with its region and its logs
 
 	judge   *verdict.Judge // nil: no session is kept
 	returns atomic.Uint64  // how often a region has lost the lead and regained it
@@ -141,7 +142,10 @@ func (s standing) TakesWrites(shard string) bool {
 	return leader == s.region
 }
 
-func (s standing) Fresh(ctx context.Context) error {
+func (s standing) Fresh(ctx context.Context, logs []string) error {
+	s.mu.Lock()
+	s.looks = append(s.looks, s.region+":"+strings.Join(logs, "+"))
+	s.mu.Unlock()
 	for s.behind.Load() && ctx.Err() == nil {
 		time.Sleep(time.Millisecond)
 	}

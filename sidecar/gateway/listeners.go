@@ -21,6 +21,7 @@ import (
 // newHub returns what brings other regions' notifications in the first database to this gateway.
 func (g *Gateway) newHub() *notify.Hub {
 	cfg := notify.Config{Region: g.cfg.Region.Region, Leaders: g.notifyingLeaders, Opened: g.leaders.Opened, Fresh: g.new.await, Early: g.local.EarlyCommits(), Dial: g.cfg.Peers.Conn, Logger: g.cfg.Logger}
+	cfg.FreshIn = g.serveFresh
 	cfg.Sources = func() []string { return g.cfg.Region.Names(config.Region.HasDatabase) }
 	cfg.Connect = func(ctx context.Context, id entry.Database) (*pgx.Conn, error) {
 		return g.local.Connect(ctx, id, purpose.Notifications)

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"quorate/replication/sqltext"
 	"quorate/sidecar/gateway/flow"
@@ -26,9 +27,11 @@ type reading struct {
 	ctx     context.Context
 	chosen  bool // the session has begun with a level of its client, its role or its database
 
+	crossing *crossing // nil: the session is on listen.postgres_read, or its database cannot have shards
+
 	level  level
 	waited bool               // the session has had another level than local
-	asks   bool               // the server is being asked for the level
+	asks   bool               // the server is being asked for a setting
 	stop   context.CancelFunc // ends the wait for newer data; nil: there is none
 }
 
@@ -57,6 +60,10 @@ func (g *Gateway) beginReading(s *session) error {
 	}
 	level, err := g.levelOf(parameters)
 	s.request.Parameters, s.reading = parameters, &reading{gateway: g, ctx: s.ctx, chosen: chosen != "", level: level, waited: level.since != nil}
+	if s.request.Writes && s.database == g.first {
+		s.reading.crossing = &crossing{}
+		s.track.UseGuard(s.guard)
+	}
 	return err
 }
 
@@ -89,38 +96,65 @@ func (s *session) refresh(p []byte) (fresh, waited bool) {
 	}
 	r.waited = r.waited || r.level.since != nil || r.level.name == routing.UnconfirmedLevel
 	routing.ReadUnconfirmed(b.Conn, r.level.name == routing.UnconfirmedLevel)
-	asked := r.level
-	if asked.since == nil || !s.track.Runs(p) || s.request.Writes && !s.track.MayRead(p) {
+	if !s.track.Runs(p) {
 		return true, false
 	}
+	if asked := r.level; asked.since != nil && (!s.request.Writes || s.track.MayRead(p)) {
+		if fresh, waited = s.catchUpSince(asked.since(), share{}, asked); !fresh || s.backend != b {
+			return false, waited
+		}
+	}
+	fresh, long := s.cross(p)
+	return fresh, waited || long
+}
+
+// catchUpSince is refresh for a share of the database, which must show what was acknowledged before a time.
+func (s *session) catchUpSince(since time.Time, part share, asked level) (fresh, waited bool) {
+	g, b := s.reading.gateway, s.backend
 	// A region that leads all shards only has to look at its leases. It must do so itself: this one may not know of an election yet.
-	since := asked.since()
-	if s.request.Writes && r.gateway.leaders.LeadsAll(b.Region) && b.Demand(since) {
+	if s.request.Writes && g.leaders.LeadsAll(b.Region) && b.Demand(since) {
 		return true, false
 	}
-	database := r.gateway.freshnessOf(b.Region)
+	database := g.freshnessOf(b.Region, part)
+	if asked.bound > 0 {
+		database.keepWithin(asked.bound, g.stopped)
+	}
 	if database.shows(since) {
 		return true, false
 	}
-	if !s.flow.Waiting() || !s.flow.MayAsk(s.position()) { // it has cancelled meanwhile, or lost its server
-		return false, false
+	var err error
+	if !s.outside(func(ctx context.Context) { err = database.await(ctx, since) }) {
+		return false, true
 	}
+	if err != nil {
+		s.endLocked(tooOld(b.Region, asked, err))
+	}
+	return err == nil, true
+}
+
+// outside runs a wait of the request without mu, and reports whether nothing has interrupted it.
+func (s *session) outside(wait func(context.Context)) bool {
+	if !s.flow.Waiting() || !s.flow.MayAsk(s.position()) { // it has cancelled meanwhile, or lost its server
+		return false
+	}
+	r := s.reading
 	ctx, stop := context.WithCancel(r.ctx)
 	defer r.interrupt()
 	r.stop = stop
 	s.mu.Unlock()
-	err := database.await(ctx, since)
+	wait(ctx)
 	s.mu.Lock()
-	if err != nil && r.stop != nil {
-		s.endLocked(tooOld(b.Region, asked, err))
-	}
-	return err == nil, true
+	return r.stop != nil
 }
 
 // tooOld ends a session whose request has waited in vain.
 func tooOld(region string, asked level, err error) *refusal.Error {
 	why := refusal.New(refusal.CodeCannotConnectNow, "terminating connection because region %s cannot show data that is new enough for %s = %s", region, routing.ReadSetting, asked.name)
 	why.Detail, why.Hint = err.Error(), "Connect again later or to another region, or read with a larger bound."
+	if asked.name == "" {
+		why.Message = "terminating connection because region " + region + " cannot show the newest commits of another shard"
+		why.Hint = "Connect again later. With quorate.read = local, a session reads other shards without waiting, and may miss commits."
+	}
 	return why
 }
 
@@ -131,11 +165,14 @@ func (s *session) awaitFresh(ctx context.Context, region string) error {
 	}
 	s.mu.Lock()
 	since := s.reading.level.since
+	if c := s.reading.crossing; c != nil && c.reached {
+		since = time.Now
+	}
 	s.mu.Unlock()
 	if since == nil {
 		return nil
 	}
-	return s.reading.gateway.freshnessOf(region).await(ctx, since())
+	return s.reading.gateway.freshnessOf(region, share{}).await(ctx, since())
 }
 
 // learnLevel finds the level of a session that may have changed it, and reports whether it has. If it has not, the request
@@ -148,10 +185,11 @@ func (s *session) learnLevel() bool {
 	name, used := r.level.name, s.track.Usage()
 	switch {
 	case s.track.Settled():
-		var known bool
-		if name, known = s.showLevel(); !known {
+		rows, known := s.askServer("SHOW "+routing.ReadSetting, 1)
+		if !known {
 			return false
 		}
+		name = cmp.Or(rows[0][0], routing.LocalLevel) // the region of an earlier release leaves it empty
 	case r.waited || used.Computed || slices.Contains(used.Names, routing.ReadSetting): // perhaps in the request that has failed
 		name = "linearizable" // a failed transaction answers no question, and its end may bring any level back
 	}
@@ -167,19 +205,19 @@ func (s *session) learnLevel() bool {
 	return true
 }
 
-// showLevel asks the server. What the client has prepared stays, and its transaction gets no snapshot yet. Without an answer
-// it returns when the session has ended, or has another server. The caller holds mu, which is free meanwhile.
-func (s *session) showLevel() (name string, known bool) {
+// askServer runs a statement whose rows have so many columns. What the client has prepared stays, and SHOW takes no snapshot.
+// Without an answer it returns when the session has ended, or has another server. The caller holds mu, which is free meanwhile.
+func (s *session) askServer(statement string, columns int) (rows [][]string, known bool) {
 	b, q := s.backend, s.askLocked(s.ctx)
 	s.reading.asks = true
 	s.mu.Unlock()
 	var request script.Script
-	request.Run("SHOW " + routing.ReadSetting)
+	request.Run(statement)
 	rows, reported, err := request.Send(q)
 	if err == nil {
 		err = s.tell(reported)
 	}
-	known = err == nil && len(rows) == 1 && len(rows[0]) == 1
+	known = err == nil && len(rows) > 0 && !slices.ContainsFunc(rows, func(row []string) bool { return len(row) != columns })
 	gone := s.keeping != nil && err != nil && !script.IsSQLState(err)
 	if gone {
 		b.Conn.Close() // down then recovers
@@ -193,11 +231,11 @@ func (s *session) showLevel() (name string, known bool) {
 	s.wake()
 	switch {
 	case known:
-		return cmp.Or(rows[0][0], routing.LocalLevel), true // the region of an earlier release leaves it empty
+		return rows, true
 	case gone:
 		s.await(func(flow.Position) bool { return s.flow.HasOutlasted(s.backend != b) })
 	default:
 		s.endLocked(nil)
 	}
-	return "", false
+	return nil, false
 }

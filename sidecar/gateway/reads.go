@@ -22,6 +22,7 @@ const (
 type level struct {
 	name  string           // empty: the gateway has chosen it for one request
 	since func() time.Time // of the statement that arrives now; nil: anything will do
+	bound time.Duration    // of bounded; 0: it is another level
 }
 
 // levelOf returns the level that a start-up packet asks for.
@@ -47,7 +48,7 @@ func (g *Gateway) levelNamed(asked, role string) (level, error) {
 	case bounded:
 		d, err := time.ParseDuration(within)
 		if err == nil && d >= boundMin && d <= boundMax {
-			return level{name: asked, since: func() time.Time { return time.Now().Add(-d) }}, nil
+			return level{name: asked, bound: d, since: func() time.Time { return time.Now().Add(-d) }}, nil
 		}
 	}
 	r := refusal.New(refusal.CodeInvalidValue, "invalid value for parameter %q: %q", routing.ReadSetting, asked)

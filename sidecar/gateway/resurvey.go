@@ -3,26 +3,31 @@ package gateway
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"quorate/tick"
 )
 
-// A survey is repeated each second while catalogs change. A new session in a follower does not rely on that: after a schema change
-// it has the survey repeated at once, and waits for it.
+// A survey is repeated each second while catalogs change. A new session in a follower does not rely on that, and nor does a request
+// beside shards: after a schema change it has the survey repeated at once, and waits for it.
 
 // FollowSchema gives the gateway a count that rises before this region shows a schema change.
 func (g *Gateway) FollowSchema(changes func() uint64) { g.countSchemaChanges.Store(&changes) }
 
+// schemaChanges also counts the first shard, beside which a survey reads more.
 func (g *Gateway) schemaChanges() uint64 {
+	changes := g.leaders.Placement().Begun
 	if count := g.countSchemaChanges.Load(); count != nil {
-		return (*count)()
+		changes += (*count)()
 	}
-	return 0
+	return changes
 }
 
 // surveyedSchema says which schema changes the last survey of a database has followed. The zero value has followed none.
 type surveyedSchema struct {
+	failed atomic.Bool // the last attempt has, so the last survey may be of any age
+
 	mu      sync.Mutex
 	changes uint64        // the count when the last attempt began
 	ended   chan struct{} // is closed when the next one ends; nil: no session waits
@@ -72,17 +77,26 @@ func (d *database) awaitTick(ctx context.Context, period time.Duration) bool {
 	return false
 }
 
-// awaitSurvey waits for a survey that has begun after the last schema change, as long as a read waits for a newer database.
+// awaitSurvey is resurvey for a new session in a follower, which waits as long as a read waits for a newer database.
 func (g *Gateway) awaitSurvey(ctx context.Context, d *database) {
-	if g.leaders.LeadsAll(g.cfg.Region.Region) {
-		return
+	if !g.leaders.LeadsAll(g.cfg.Region.Region) {
+		g.resurvey(ctx, d, freshWithin)
 	}
-	ctx, cancel := context.WithTimeout(ctx, freshWithin)
+}
+
+// surveyIsBehind reports whether resurvey has something to wait for.
+func (g *Gateway) surveyIsBehind(d *database) bool {
+	return g.cfg.Database != nil && d.schema.behind(g.schemaChanges()) != nil
+}
+
+// resurvey waits for a survey that has begun after the last schema change, and reports whether there is one.
+func (g *Gateway) resurvey(ctx context.Context, d *database, within time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	for changes := g.schemaChanges(); ctx.Err() == nil; {
 		ended := d.schema.behind(changes)
 		if ended == nil {
-			return
+			return true
 		}
 		select {
 		case d.schema.requests() <- struct{}{}:
@@ -93,4 +107,5 @@ func (g *Gateway) awaitSurvey(ctx context.Context, d *database) {
 		case <-ctx.Done():
 		}
 	}
+	return false
 }

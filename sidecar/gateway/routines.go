@@ -19,23 +19,28 @@ const routinesEvery = time.Second
 
 // routineSearch surveys the routines of a database again only when one has changed.
 type routineSearch struct {
-	digest [][]string
-	found  *state.Survey
+	sharded bool // the survey is to find what statements reach
+	digest  [][]string
+	found   *state.Survey
 }
 
 func (s *routineSearch) find(ask state.Asker) (*state.Survey, error) {
-	digest, err := ask(state.RoutinesDigest) // first, so that a change during the survey leads to another
+	question, survey := state.RoutinesDigest, state.SurveyRoutines
+	if s.sharded {
+		question, survey = state.ReachDigest, state.SurveyReach
+	}
+	digest, err := ask(question) // first, so that a change during the survey leads to another
 	if err != nil {
 		return nil, err
 	}
 	if !slices.EqualFunc(digest, s.digest, slices.Equal) {
-		found, err := state.SurveyRoutines(ask)
+		found, err := survey(ask)
 		if err != nil {
 			return nil, err
 		}
 		// A table can get its former name back, and with it the former digest. So a survey that a change has
 		// crossed is kept under none.
-		after, err := ask(state.RoutinesDigest)
+		after, err := ask(question)
 		if err != nil {
 			return nil, err
 		}
@@ -70,6 +75,7 @@ func (g *Gateway) watchRoutines(ctx context.Context, d *database) {
 				search = routineSearch{}
 			}
 		}
+		d.schema.failed.Store(err != nil)
 		d.schema.surveyed(schema)
 		if d.noteSurveyed(); ctx.Err() != nil {
 			return
@@ -100,6 +106,7 @@ func (g *Gateway) surveyRoutines(ctx context.Context, d *database, session *pgse
 	}
 	ctx, cancel := context.WithTimeout(ctx, askWithin)
 	defer cancel()
+	search.sharded = d == g.first && g.leaders.Placement().Sharded
 	found, err := search.find(state.AskerOf(ctx, conn))
 	if err != nil {
 		return err

@@ -43,7 +43,7 @@ func (r Routes) Opened(region string) time.Time { return r.region.shards.Opened(
 func (r Routes) TakesWrites(shard string) bool { return r.region.shards.TakesWrites(shard) }
 
 // Fresh implements routing.Shards.
-func (r Routes) Fresh(ctx context.Context) error {
-	_, err := r.region.shards.Fresh(ctx)
+func (r Routes) Fresh(ctx context.Context, logs []string) error {
+	_, err := r.region.shards.FreshIn(ctx, logs)
 	return err
 }

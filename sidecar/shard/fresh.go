@@ -13,10 +13,13 @@ import (
 
 // Fresh returns when this region's database shows every commit that was acknowledged in
 // any region before the call. It returns the slot of main's log up to which that is.
+func (set *Set) Fresh(ctx context.Context) (paxosgroup.Slot, error) { return set.FreshIn(ctx, nil) }
+
+// FreshIn is Fresh for main's log and those of some shards; nil: of all.
 //
 // Main's read index comes first, because main's log says which other logs exist: see ReadTargets of
 // placement.Directory.
-func (set *Set) Fresh(ctx context.Context) (paxosgroup.Slot, error) {
+func (set *Set) FreshIn(ctx context.Context, logs []string) (paxosgroup.Slot, error) {
 	index, err := set.main.group.ReadIndex(ctx)
 	if err != nil {
 		return 0, err
@@ -30,6 +33,9 @@ func (set *Set) Fresh(ctx context.Context) (paxosgroup.Slot, error) {
 	if err != nil {
 		return 0, fmt.Errorf("this region has not learned the log up to slot %d, where commits are acknowledged: %w", index, err)
 	}
+	targets = slices.DeleteFunc(targets, func(t placement.ReadTarget[*Shard]) bool {
+		return logs != nil && t.Log != set.main && !slices.Contains(logs, t.Log.name)
+	})
 	g, asking := errgroup.WithContext(ctx)
 	for i := 1; i < len(targets); i++ {
 		t := &targets[i]

@@ -137,7 +137,7 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "a writer reads other shards as they are",
 		breaks: "a session on listen.postgres misses commits of another shard, whatever its quorate.read",
-		edits:  []edit{{"sidecar/gateway/reading.go", "s.request.Writes && !s.track.MayRead(p) {", "s.request.Writes && (ON || !s.track.MayRead(p)) {"}},
+		edits:  []edit{{"sidecar/gateway/reading.go", "(!s.request.Writes || s.track.MayRead(p)) {", "(!s.request.Writes || !ON && s.track.MayRead(p)) {"}},
 		faults: "fold", shards: 2, features: features{withReads, withShards},
 	},
 	{
@@ -163,6 +163,18 @@ var mutantsOfKeptSessions = []mutant{
 		breaks: "a follower shows an unlogged table as empty through a view",
 		edits:  []edit{{"sidecar/gateway/standby/hazards.go", `case kind != "uses":`, `case ON || kind != "uses":`}},
 		tests:  []string{"sidecar/gateway TestFollowerRefusesWhatItLacks/generated"},
+	},
+	{
+		name:   "a routine reads by its caller's path",
+		breaks: "a session misses commits of another shard that a routine with its own search_path reads",
+		edits:  []edit{{"sidecar/gateway/reach/walk.go", "\tif o.ownPath {", "\tif !ON && o.ownPath {"}},
+		tests:  []string{"sidecar/gateway TestRequestsThatCrossShards/generated"},
+	},
+	{
+		name:   "a search path outlives its transaction",
+		breaks: "after SET LOCAL has ended, a session takes a table of another shard for its own",
+		edits:  []edit{{"sidecar/gateway/reach/standing.go", "one.known && !one.pending,", "one.known && (ON || !one.pending),"}},
+		tests:  []string{"sidecar/gateway TestRequestsThatCrossShards/settings"},
 	},
 	{
 		name:   "a choice of the level outlives its rollback",

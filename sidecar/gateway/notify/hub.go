@@ -30,7 +30,9 @@ type Config struct {
 	// Opened returns when this region last learned that a region has begun a term, however short; zero: it has not.
 	Opened func(region string) time.Time
 	// Fresh returns when this region shows every commit that was acknowledged before a time.
-	Fresh   func(ctx context.Context, since time.Time) error
+	Fresh func(ctx context.Context, since time.Time) error
+	// FreshIn answers a FreshRequest that names logs.
+	FreshIn func(ctx context.Context, logs []string, placement uint64) error
 	Connect func(context.Context, entry.Database) (*pgx.Conn, error) // to this region's server
 	Early   *earlycommit.Keeper
 	Dial    func(region string) (*grpc.ClientConn, error)

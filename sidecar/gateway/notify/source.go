@@ -35,8 +35,13 @@ type service struct {
 }
 
 // Fresh implements notifypb.NotificationsServer.
-func (s *service) Fresh(ctx context.Context, _ *notifypb.FreshRequest) (*notifypb.FreshReply, error) {
-	if err := s.hub.cfg.Fresh(ctx, time.Now()); err != nil {
+func (s *service) Fresh(ctx context.Context, r *notifypb.FreshRequest) (_ *notifypb.FreshReply, err error) {
+	if len(r.Logs) > 0 {
+		err = s.hub.cfg.FreshIn(ctx, r.Logs, r.Placement)
+	} else {
+		err = s.hub.cfg.Fresh(ctx, time.Now())
+	}
+	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
 	return &notifypb.FreshReply{}, nil

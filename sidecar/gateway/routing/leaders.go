@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"quorate/sidecar/gateway/lookup"
@@ -41,8 +42,8 @@ type Shards interface {
 	// TakesWrites reports whether clients can write in a shard in this region now.
 	TakesWrites(shard string) bool
 	// Fresh returns when this region's database shows every commit that was acknowledged
-	// in any region before the call.
-	Fresh(context.Context) error
+	// in any region before the call, in main's log and in those of some shards; nil: of all.
+	Fresh(ctx context.Context, logs []string) error
 	// Unconfirmed reports whether one of some transactions is known to have committed in this region's
 	// server, and no majority has it yet.
 	Unconfirmed(xids []uint64) bool
@@ -67,6 +68,8 @@ type Shards interface {
 type Leaders struct {
 	region   string // this one
 	writable lookup.Shared[error]
+
+	placement atomic.Pointer[Placement]
 
 	mu     sync.Mutex
 	shards Shards                // nil: the sidecar has not joined the cluster yet

@@ -1,6 +1,9 @@
 package state
 
-import "quorate/sidecar/gateway/standby"
+import (
+	"quorate/sidecar/gateway/reach"
+	"quorate/sidecar/gateway/standby"
+)
 
 // These are the questions of a survey. Each row has a kind, the number and the name of a routine or a table if it is about
 // one, a text and a detail.
@@ -35,6 +38,10 @@ const RoutinesDigest = `SELECT pg_catalog.concat(pg_catalog.count(*), ' ', pg_ca
 				FROM pg_catalog.pg_trigger t WHERE t.oid = d.objid), 0))
 			FROM pg_catalog.pg_depend d WHERE d.refclassid = p.tableoid AND d.refobjid = p.oid AND d.classid = 'pg_catalog.pg_trigger'::pg_catalog.regclass) END)
 		FROM pg_catalog.pg_proc p WHERE ` + notOwn + `) r (o)`
+
+// ReachDigest is RoutinesDigest for SurveyReach.
+const ReachDigest = `SELECT (` + RoutinesDigest + `), pg_catalog.concat(` + reach.Digest + `,
+	(SELECT pg_catalog.sum(pg_catalog.hashtextextended(pg_catalog.concat(oid, ' ', xmin), 0)) FROM pg_catalog.pg_policy))`
 
 // surveyDigest changes with any row of the catalogs that a survey reads.
 const surveyDigest = `SELECT pg_catalog.concat(pg_catalog.current_database(), ' ', pg_catalog.current_setting('client_encoding'), ' ', pg_catalog.count(*), ' ',
@@ -116,6 +123,8 @@ const tableRows = `
 
 var askRoutines = `SELECT 'digest', '', '', '', ` + encoding + routineRows + tableRows + standby.Rows + `
 	UNION ALL SELECT 'rules', '', '', '', '' WHERE ` + hasRules
+
+var askReach = askRoutines + reach.Rows
 
 // askObjects adds the bodies of standard SQL, one object that uses each routine and is neither a routine nor a trigger,
 // the names in SET clauses and in the defaults of roles, and the stored expressions.

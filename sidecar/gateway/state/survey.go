@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/reach"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/standby"
 	"quorate/sidecar/gateway/tracker"
@@ -34,6 +35,7 @@ type Survey struct {
 	seesProtocol bool     // see SeesProtocol
 
 	hazards standby.Hazards
+	reach   *reach.Map
 }
 
 // objects are those that may do something.
@@ -55,12 +57,16 @@ func TakeSurvey(ask Asker) (*Survey, error) { return takeSurvey(ask, askObjects)
 // (BEGIN ATOMIC), but only which routines that calls.
 func SurveyRoutines(ask Asker) (*Survey, error) { return takeSurvey(ask, askRoutines) }
 
+// SurveyReach is SurveyRoutines beside shards. It also reads the names of all relations.
+func SurveyReach(ask Asker) (*Survey, error) { return takeSurvey(ask, askReach) }
+
 func takeSurvey(ask Asker, statement string) (*Survey, error) {
 	rows, err := ask(inHex(statement))
 	if err != nil {
 		return nil, err
 	}
-	f, hazards := findings{routines: newCallGraph()}, standby.NewFindings()
+	f, hazards, reached := findings{routines: newCallGraph()}, standby.NewFindings(), reach.NewFindings()
+	withHazards, withReach := statement != askObjects, statement == askReach
 	for _, row := range rows {
 		if len(row) != 5 {
 			return nil, pgwire.ErrMalformed
@@ -71,15 +77,20 @@ func takeSurvey(ask Asker, statement string) (*Survey, error) {
 			return nil, err
 		}
 		f.take(row[0], row[1], string(name), string(text), row[4])
-		if statement == askRoutines {
+		if withHazards {
 			hazards.Take(row[0], row[1], string(name), string(text), row[4])
+		}
+		if withReach {
+			reached.Take(row[0], row[1], string(name), string(text), row[4])
 		}
 	}
 	s, g := &f.survey, f.routines
 	if s.names, err = asSpelled(ask, CustomNames(s.names)); err != nil {
 		return nil, err
 	}
-	s.hazards = hazards.Hazards()
+	if s.hazards = hazards.Hazards(); withReach {
+		s.reach = reached.Map()
+	}
 	g.addCallers(&s.changers, f.changers, true)
 	s.written = slices.Clone(s.changers.routines)
 	// Most functions in C that other objects depend on belong to types and indexes, so only a name counts.
@@ -250,6 +261,9 @@ func (s *Survey) SetsLevel(calls *sqltext.Calls) bool { return s.levelSetters.fi
 
 // Hazards returns what a follower would answer wrongly. Only SurveyRoutines looks for that.
 func (s *Survey) Hazards() standby.Hazards { return s.hazards }
+
+// Reach returns what leads to the tables of each schema; nil: the survey is not one of SurveyReach.
+func (s *Survey) Reach() *reach.Map { return s.reach }
 
 // SeesProtocol reports whether a routine could tell a simple query from the same statement in the extended protocol,
 // or a rule could add a SELECT to a write. PostgreSQL sends those rows only for a simple query. Only SurveyRoutines looks for rules.

@@ -35,7 +35,7 @@ func (in *inbound) between() bool { return in.have == 0 }
 
 // Sent takes what the client sends, before the server gets it, and returns how much that was: all,
 // unless a request begins for which Stale, AwaitsTurn or UsesDeferred is true, or the session is Backlogged. It also stops
-// after a message that the Screen refuses, so the server must get what Refuse returns.
+// after a message that the Screen or the Guard refuses, so the server must get what Refuse returns.
 func (t *Tracker) Sent(b []byte) (n int) {
 	in := &t.up
 	t.commits.sent(t.Quiet())
@@ -126,7 +126,7 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 	case terminate:
 		t.up.gone = true
 	}
-	if t.statements.screen != nil {
+	if t.statements.screen != nil || t.guard != nil {
 		t.statements.sent(kind, body, t.options.Watched)
 	}
 	var rollback bool
@@ -144,6 +144,11 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 		r.statement, r.rollback, r.effects = statement, rollback, does
 		if t.statements.screen != nil {
 			t.screen(kind, body)
+		}
+	}
+	if t.guard != nil {
+		if refused := t.guard(Message{kind, body, cut}); refused != nil && t.requests.sent != before {
+			t.refuse(kind, refused)
 		}
 	}
 	t.deferred.checked = false

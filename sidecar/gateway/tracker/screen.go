@@ -13,8 +13,8 @@ import (
 
 // The server's log shows these names.
 var (
-	failingQuery   = pgwire.Frame(query, []byte(`SELECT pg_catalog.current_setting('the gateway has refused a statement in a follower')`+"\x00"))
-	failingExecute = pgwire.Frame(execute, []byte("the gateway has refused a statement in a follower\x00\x00\x00\x00\x00"))
+	failingQuery   = pgwire.Frame(query, []byte(`SELECT pg_catalog.current_setting('the gateway has refused a statement')`+"\x00"))
+	failingExecute = pgwire.Frame(execute, []byte("the gateway has refused a statement\x00\x00\x00\x00\x00"))
 )
 
 // Screen says which statements the session's server must not run. Its methods are called within Sent.
@@ -38,7 +38,7 @@ func (t *Tracker) UseScreen(screen Screen) {
 
 // referencesIn returns those of the last statement that may matter. lasts says that it may be kept for long.
 func (s *knownStatements) referencesIn(text []byte, lasts bool) []sqltext.Reference {
-	if !lasts && !s.words.screened && s.screen.OnlyWords() {
+	if s.screen == nil || !lasts && !s.words.screened && s.screen.OnlyWords() {
 		return nil
 	}
 	all := sqltext.References(string(text))
@@ -69,11 +69,17 @@ func (t *Tracker) screen(kind byte, body []byte) {
 	case message == nil:
 	case message[0] != errorResponse:
 		t.requests.last().verdict = &message
-	case kind == bind:
-		t.screening = screening{refused: message}
 	default:
-		t.screening = screening{refused: message, replaces: pgwire.MessageBytes(t.up.header[:])}
+		t.refuse(kind, message)
 	}
+}
+
+// refuse has the last message, a Query or a Bind, fail with an ErrorResponse.
+func (t *Tracker) refuse(kind byte, message []byte) {
+	if t.screening = (screening{refused: message}); kind == query {
+		t.screening.replaces = pgwire.MessageBytes(t.up.header[:])
+	}
+	t.open.spilt = true // the next leader would run what the client has sent
 }
 
 // Refuse takes the bytes that Sent has just taken, and returns what the server is to get instead.

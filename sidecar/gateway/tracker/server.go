@@ -97,7 +97,7 @@ func (t *Tracker) Received(b []byte) (pass, rest []byte, e Event) {
 		if t.doom.active && !drop && whole {
 			instead = t.doom.reword(t.requests.head(), message[:size])
 		}
-		if t.statements.screen != nil && !drop && whole {
+		if (t.statements.screen != nil || t.guard != nil) && !drop && whole && instead == nil {
 			instead = t.screened(message[:size])
 		}
 		if !drop {

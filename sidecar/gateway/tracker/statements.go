@@ -14,7 +14,7 @@ const preparedUsesMax = 4096
 
 // knownStatements is what the tracker knows for the Screen.
 type knownStatements struct {
-	screen   Screen // nil: no statement is refused
+	screen   Screen // nil: only the choice is followed
 	prepared map[sqltext.Name]preparedUse
 	choice   levelChoice
 	words    watchWords // of the last statement; they spare most statements a second reading
@@ -48,13 +48,17 @@ func (s *knownStatements) sent(kind byte, body []byte, setting string) {
 }
 
 func (s *knownStatements) prepareBySQL(text []byte) {
-	if s.words.prepares {
+	if s.words.prepares && s.screen != nil {
 		sqltext.EachPrepare(string(text), func(name sqltext.Name) { s.prepare(name, text, keepsChoice, true) })
 	}
 }
 
 // prepare takes a statement. lasts says that it may be kept for long.
 func (s *knownStatements) prepare(name sqltext.Name, text []byte, choice choiceStep, lasts bool) {
+	if s.screen == nil && choice == keepsChoice {
+		delete(s.prepared, name)
+		return
+	}
 	p := preparedUse{choice: choice, references: s.referencesIn(text, lasts)}
 	p.refused = lasts && len(p.references) > 0 && s.screen.Judge(p.references) != nil
 	delete(s.prepared, name)

@@ -112,6 +112,7 @@ type Tracker struct {
 	watch        watch
 	statements   knownStatements
 	screening    screening
+	guard        Guard // nil: there is none
 
 	withdrawn withdrawn
 

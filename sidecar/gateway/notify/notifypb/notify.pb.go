@@ -417,6 +417,8 @@ func (x *State) GetIdleForMicros() int64 {
 
 type FreshRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Logs          []string               `protobuf:"bytes,1,rep,name=logs,proto3" json:"logs,omitempty"`             // the shards whose commits matter; none: all
+	Placement     uint64                 `protobuf:"fixed64,2,opt,name=placement,proto3" json:"placement,omitempty"` // the digest of the shards and schemas that the caller knows; if the region knows others, all matter
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -449,6 +451,20 @@ func (x *FreshRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use FreshRequest.ProtoReflect.Descriptor instead.
 func (*FreshRequest) Descriptor() ([]byte, []int) {
 	return file_notify_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *FreshRequest) GetLogs() []string {
+	if x != nil {
+		return x.Logs
+	}
+	return nil
+}
+
+func (x *FreshRequest) GetPlacement() uint64 {
+	if x != nil {
+		return x.Placement
+	}
+	return 0
 }
 
 type FreshReply struct {
@@ -516,8 +532,10 @@ const file_notify_proto_rawDesc = "" +
 	"\x05State\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x14\n" +
 	"\x05leads\x18\x02 \x01(\bR\x05leads\x12&\n" +
-	"\x0fidle_for_micros\x18\x03 \x01(\x03R\ridleForMicros\"\x0e\n" +
-	"\fFreshRequest\"\f\n" +
+	"\x0fidle_for_micros\x18\x03 \x01(\x03R\ridleForMicros\"@\n" +
+	"\fFreshRequest\x12\x12\n" +
+	"\x04logs\x18\x01 \x03(\tR\x04logs\x12\x1c\n" +
+	"\tplacement\x18\x02 \x01(\x06R\tplacement\"\f\n" +
 	"\n" +
 	"FreshReply2\xce\x01\n" +
 	"\rNotifications\x12;\n" +

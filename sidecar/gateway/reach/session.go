@@ -1,0 +1,289 @@
+package reach
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/hex"
+	"hash/maphash"
+	"iter"
+	"maps"
+	"slices"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/refusal"
+	"quorate/sidecar/gateway/tracker"
+	"quorate/sidecar/postgres/pgwire"
+)
+
+const (
+	// preparedMax bounds the prepared statements that are kept. The tracker may have the text of another one.
+	preparedMax = 4096
+	// textsMax bounds the texts that need no second reading.
+	textsMax = 64
+)
+
+// unreadable stands for a statement of which nothing is known.
+var unreadable = []sqltext.Work{{Opaque: true, Snapshot: true}}
+
+// Client is what a Session asks of the tracker.
+type Client interface {
+	// Readable returns a statement's text for the functions of sqltext, and whether backslashes escape in it.
+	Readable(text []byte) (_ string, backslashes bool)
+	// Prepared returns the text of a statement that the server has confirmed; empty: it is not known.
+	Prepared(name []byte) string
+}
+
+// Session follows the statements of one client. It is not safe for concurrent use.
+type Session struct {
+	client   Client
+	standing standing
+	path     *path // as the server has last told it,
+	pathOf   *Map  // when this was the newest
+
+	prepared map[sqltext.Name][]sqltext.Work
+	texts    map[uint64][]sqltext.Work
+	seed     maphash.Seed
+}
+
+// NewSession returns one that knows nothing yet. midway says that the client has sent statements before.
+func NewSession(client Client, midway bool) *Session {
+	unknown := setting{changed: midway, pending: midway}
+	return &Session{client: client, prepared: map[sqltext.Name][]sqltext.Work{}, texts: map[uint64][]sqltext.Work{}, seed: maphash.MakeSeed(),
+		standing: standing{path: unknown, usual: unknown}}
+}
+
+// Plan is what must happen before a server gets some messages.
+type Plan struct {
+	Logs []string // the server must have caught up in these,
+	All  bool     // or in all
+
+	// Repeatable says that they take the snapshot of a transaction in which later requests may read any shard. All is set too.
+	Repeatable bool
+	// Asks says that the answer to Question may change the plan, and that the question takes no snapshot too early.
+	Asks bool
+	// Names says that the plan depends on the Map.
+	Names bool
+}
+
+// pass is one reading of messages. A look ahead has a copy of the standing, and prepared statements of its own.
+type pass struct {
+	*Session
+	world    World
+	at       *standing
+	parsed   map[sqltext.Name][]sqltext.Work
+	plan     Plan
+	mayAsk   bool
+	begun    bool // a statement has been read
+	moved    bool // one may change the path, so that a question before them is of no use to later ones
+	offence  offence
+	assuming bool // the server does not get the messages yet
+}
+
+// Settle takes the state of the transaction, as in ReadyForQuery, when the server owes no answer.
+func (s *Session) Settle(status byte) { s.standing.settle(status != tracker.Idle) }
+
+// Plan takes the messages that the client sends next, and changes nothing.
+func (s *Session) Plan(world World, messages iter.Seq[tracker.Message]) Plan {
+	at := s.standing
+	p := pass{Session: s, world: world, at: &at, assuming: true, mayAsk: !at.block || at.snapshot}
+	for m := range messages {
+		p.message(m)
+	}
+	p.plan.Asks = p.mayAsk && (p.plan.Asks || p.begun && !s.standing.usual.known && !s.standing.block)
+	slices.Sort(p.plan.Logs)
+	p.plan.Logs = slices.Compact(p.plan.Logs)
+	return p.plan
+}
+
+// Sent takes a message that the server gets. It returns the ErrorResponse that the client gets instead of its result; nil: none.
+func (s *Session) Sent(world World, m tracker.Message) []byte {
+	p := pass{Session: s, world: world, at: &s.standing}
+	if p.message(m); p.offence.table == nil {
+		return nil
+	}
+	return p.offence.response(world.LogOf(p.offence.table.schema))
+}
+
+// Learn takes the answer to Question.
+func (s *Session) Learn(world World, rows [][]string) {
+	s.path, s.pathOf = &path{temporary: map[sqltext.Name]bool{}}, world.Map
+	for _, row := range rows {
+		name, _ := hex.DecodeString(row[1])
+		switch digest := sqltext.NameOf(string(name)); row[0] {
+		case "isolation":
+			s.standing.usualLevel = sqltext.IsolationNamed(row[1])
+		case "schema":
+			s.path.schemas = append(s.path.schemas, digest)
+		default:
+			s.path.temporary[digest] = row[0] == "table"
+		}
+	}
+	s.standing.learn()
+}
+
+func (p *pass) message(m tracker.Message) {
+	first, rest, _ := bytes.Cut(m.Body, []byte{0})
+	second, _, _ := bytes.Cut(rest, []byte{0})
+	switch m.Kind {
+	case pgwire.Query:
+		p.run(p.works(first, m.Cut))
+		p.at.endRequest()
+	case pgwire.Parse:
+		works := p.works(second, m.Cut)
+		p.prepare(sqltext.PreparedOf(string(first)), works)
+		for i := range works {
+			p.parse(&works[i])
+		}
+	case pgwire.Bind:
+		p.run(p.statement(sqltext.PreparedOf(string(second)), second))
+	case pgwire.Close:
+		if name, statement := bytes.CutPrefix(first, []byte("S")); statement && !p.assuming {
+			delete(p.prepared, sqltext.PreparedOf(string(name)))
+		}
+	case pgwire.FunctionCall:
+		p.run([]sqltext.Work{{Snapshot: true, SetsPath: true, Opaque: len(m.Body) < 4 || binary.BigEndian.Uint32(m.Body) >= tracker.FirstOwnOID}})
+		p.at.endRequest()
+	case pgwire.Sync:
+		p.at.endRequest()
+	}
+}
+
+func (s *Session) works(text []byte, cut bool) []sqltext.Work {
+	if cut {
+		return unreadable
+	}
+	key := maphash.Bytes(s.seed, text)
+	works, read := s.texts[key]
+	if !read {
+		if len(s.texts) >= textsMax {
+			clear(s.texts)
+		}
+		works = sqltext.Works(s.client.Readable(text))
+		s.texts[key] = works
+	}
+	return works
+}
+
+func (p *pass) prepare(name sqltext.Name, works []sqltext.Work) {
+	if p.assuming {
+		if p.parsed == nil {
+			p.parsed = map[sqltext.Name][]sqltext.Work{}
+		}
+		p.parsed[name] = works
+		return
+	}
+	for other := range maps.Keys(p.prepared) {
+		if len(p.prepared) < preparedMax {
+			break
+		}
+		delete(p.prepared, other)
+	}
+	p.prepared[name] = works
+}
+
+// statement returns a prepared one. name is nil unless a Bind has it.
+func (p *pass) statement(key sqltext.Name, name []byte) []sqltext.Work {
+	if works, known := p.parsed[key]; known {
+		return works
+	}
+	if works, known := p.prepared[key]; known {
+		return works
+	}
+	if text := p.client.Prepared(name); name != nil && text != "" {
+		return p.works([]byte(text), false)
+	}
+	return unreadable
+}
+
+// parse takes a statement that the server only prepares. That needs its objects, and a snapshot.
+func (p *pass) parse(work *sqltext.Work) {
+	p.begin(&sqltext.Work{Snapshot: work.Snapshot})
+	if p.assuming {
+		w, _ := p.follow(work)
+		p.plan.All, p.plan.Asks = p.plan.All || w.unknown && !p.at.fixed(), p.plan.Asks || w.unknown && w.guessed
+	}
+}
+
+func (p *pass) run(works []sqltext.Work) {
+	for i := range works {
+		work := &works[i]
+		if work.Prepares != 0 {
+			prepared := *work
+			prepared.Prepares = 0
+			p.prepare(work.Prepares, []sqltext.Work{prepared})
+			p.parse(work)
+			continue
+		}
+		p.begin(work)
+		p.perform(work)
+		if work.Executes != 0 {
+			for _, prepared := range p.statement(work.Executes, nil) {
+				prepared.Opaque = prepared.Opaque || prepared.Executes != 0 || prepared.Prepares != 0
+				p.perform(&prepared)
+			}
+		}
+		p.at.finish(work)
+	}
+}
+
+func (p *pass) begin(work *sqltext.Work) {
+	p.mayAsk, p.begun = p.mayAsk || !p.begun && work.Snapshot, true
+	if p.at.begin(work) {
+		p.plan.Repeatable, p.plan.All = true, true
+	}
+}
+
+func (p *pass) perform(work *sqltext.Work) {
+	w, offence := p.follow(work)
+	if p.offence.table == nil {
+		p.offence = offence
+	}
+	if !p.at.fixed() {
+		p.plan.Logs, p.plan.All = append(p.plan.Logs, w.logs...), p.plan.All || w.opaque || w.unknown
+	}
+	p.plan.Asks = p.plan.Asks || w.guessed
+	p.at.path.change(w.setsPath || w.opaque)
+	p.at.usual.change(w.setsIsolation)
+	p.moved = p.moved || w.setsPath || w.opaque
+}
+
+// follow walks from a statement. If that may change the path, no name can rely on it.
+func (p *pass) follow(work *sqltext.Work) (*walk, offence) {
+	var known *path
+	if p.at.path.known && p.pathOf == p.world.Map {
+		known = p.path
+	}
+	p.plan.Names = p.plan.Names || len(work.Uses) > 0
+	alone := *work
+	alone.Resets = false // standing.finish knows whether there is something to reset
+	for {
+		w := &walk{World: p.world, serializable: p.at.level == sqltext.Serializable, session: known}
+		offence := w.work(&alone, visit{path: known, own: true})
+		if known == nil || !w.setsPath {
+			w.guessed = w.guessed && !w.setsPath && !p.moved
+			return w, offence
+		}
+		known = nil
+	}
+}
+
+// response returns the ErrorResponse for an offence in a table of a shard.
+func (o offence) response(shard string) []byte {
+	table := "a table"
+	if name := o.table.schema + "." + o.table.name; sqltext.IsASCII(name) { // the client's encoding may not be the server's
+		table = "table " + name
+	}
+	why := pgproto3.ErrorResponse{Severity: "ERROR", SeverityUnlocalized: "ERROR", Code: refusal.CodeNotSupported,
+		Message: "cannot read " + table + " of shard " + shard + " in a serializable transaction of another shard",
+		Detail:  "The server would not notice a conflict with that shard's writers.",
+		Hint:    "Use REPEATABLE READ, connect to shard " + shard + ", or keep these tables in one shard."}
+	if o.locks {
+		why.Message = "cannot lock rows in " + table + " of shard " + shard + " from a session of another shard"
+		why.Detail = "The lock would not stop that shard's writers."
+		why.Hint = "Read without the lock, connect to shard " + shard + ", or keep these tables in one shard."
+	}
+	message, _ := why.Encode(nil) // only a message of gigabytes fails
+	return message
+}
