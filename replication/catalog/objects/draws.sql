@@ -58,7 +58,7 @@ $$ SELECT quorate.setval('quorate.sequence_changed', greatest(pg_current_xact_id
 CREATE OR REPLACE FUNCTION quorate.snapshot_may_hide_draws() RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN coalesce(pg_sequence_last_value('quorate.sequence_changed'), 0) >= pg_snapshot_xmin(pg_current_snapshot())::text::bigint
+    RETURN coalesce(pg_sequence_last_value('quorate.sequence_changed'), 0) >= pg_snapshot_xmin(quorate.own_snapshot())::text::bigint
         OR pg_stat_get_xact_numscans('pg_sequence_seqrelid_index'::regclass) > 0 OR current_setting('ignore_system_indexes') = 'on';
 END $$;
 
