@@ -21,6 +21,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
 )
 
 // etcd is a replica of etcd's raft library on etcd's own write-ahead log, configured as
@@ -37,7 +38,7 @@ type etcd struct {
 	storage *raft.MemoryStorage
 	peers   map[uint64]*etcdPeer
 	waiters *waiters
-	apply   chan []raftpb.Entry
+	apply   chan []*raftpb.Entry
 	stop    chan struct{}
 	running sync.WaitGroup
 
@@ -70,14 +71,14 @@ func startEtcd(cfg nodeConfig, listener net.Listener) (*etcd, error) {
 	}
 	e := &etcd{
 		id: uint64(cfg.ID), wal: w, storage: raft.NewMemoryStorage(), peers: make(map[uint64]*etcdPeer),
-		waiters: newWaiters(), apply: make(chan []raftpb.Entry, etcdQueueApply), stop: make(chan struct{}),
+		waiters: newWaiters(), apply: make(chan []*raftpb.Entry, etcdQueueApply), stop: make(chan struct{}),
 	}
 	var members []raft.Peer
 	for i, address := range cfg.Peers {
 		id := uint64(i + 1)
 		members = append(members, raft.Peer{ID: id})
 		if id != e.id {
-			e.peers[id] = &etcdPeer{etcd: e, id: id, address: address, queue: make(chan raftpb.Message, etcdQueueMessages)}
+			e.peers[id] = &etcdPeer{etcd: e, id: id, address: address, queue: make(chan *raftpb.Message, etcdQueueMessages)}
 		}
 	}
 	e.node = raft.StartNode(&raft.Config{
@@ -126,9 +127,9 @@ func (e *etcd) loop() {
 				e.lead.Store(rd.RaftState == raft.StateLeader)
 			}
 			for _, entry := range rd.CommittedEntries {
-				if entry.Type == raftpb.EntryConfChange {
-					var cc raftpb.ConfChange
-					if err := cc.Unmarshal(entry.Data); err != nil {
+				if entry.GetType() == raftpb.EntryConfChange {
+					cc := &raftpb.ConfChange{}
+					if err := proto.Unmarshal(entry.Data, cc); err != nil {
 						e.fail(err)
 					}
 					e.node.ApplyConfChange(cc)
@@ -143,7 +144,7 @@ func (e *etcd) loop() {
 			}
 			if !raft.IsEmptySnap(rd.Snapshot) {
 				s := rd.Snapshot.Metadata
-				if err := e.wal.SaveSnapshot(walpb.Snapshot{Index: s.Index, Term: s.Term, ConfState: &s.ConfState}); err != nil {
+				if err := e.wal.SaveSnapshot(&walpb.Snapshot{Index: s.Index, Term: s.Term, ConfState: s.ConfState}); err != nil {
 					e.fail(err)
 				}
 			}
@@ -179,11 +180,11 @@ func (e *etcd) applyAll() {
 			return
 		case entries := <-e.apply:
 			for i := range entries {
-				if entries[i].Type == raftpb.EntryNormal {
+				if entries[i].GetType() == raftpb.EntryNormal {
 					e.waiters.delivered(entries[i].Data)
 				}
 			}
-			e.applied.Store(entries[len(entries)-1].Index)
+			e.applied.Store(entries[len(entries)-1].GetIndex())
 		}
 	}
 }
@@ -207,9 +208,9 @@ func (e *etcd) compact() {
 	}
 }
 
-func (e *etcd) send(messages []raftpb.Message) {
+func (e *etcd) send(messages []*raftpb.Message) {
 	for _, m := range messages {
-		p := e.peers[m.To]
+		p := e.peers[m.GetTo()]
 		if p == nil {
 			continue
 		}
@@ -217,10 +218,10 @@ func (e *etcd) send(messages []raftpb.Message) {
 		case p.queue <- m:
 			e.messages.Add(1)
 		default:
-			e.node.ReportUnreachable(m.To)
+			e.node.ReportUnreachable(m.GetTo())
 		}
-		if m.Type == raftpb.MsgSnap {
-			e.node.ReportSnapshot(m.To, raft.SnapshotFinish)
+		if m.GetType() == raftpb.MsgSnap {
+			e.node.ReportSnapshot(m.GetTo(), raft.SnapshotFinish)
 		}
 	}
 }
@@ -230,7 +231,7 @@ type etcdPeer struct {
 	etcd    *etcd
 	id      uint64
 	address string
-	queue   chan raftpb.Message
+	queue   chan *raftpb.Message
 }
 
 func (p *etcdPeer) run() {
@@ -257,7 +258,7 @@ func (p *etcdPeer) write(conn net.Conn) error {
 	w := bufio.NewWriterSize(conn, 128<<10)
 	var buf []byte
 	for {
-		var m raftpb.Message
+		var m *raftpb.Message
 		select {
 		case m = <-p.queue:
 		default:
@@ -273,15 +274,11 @@ func (p *etcdPeer) write(conn net.Conn) error {
 				return nil
 			}
 		}
-		n := m.Size()
-		if cap(buf) < n+4 {
-			buf = make([]byte, max(n+4, 2*cap(buf)))
-		}
-		buf = buf[:n+4]
-		binary.BigEndian.PutUint32(buf, uint32(n))
-		if _, err := m.MarshalTo(buf[4:]); err != nil {
+		var err error
+		if buf, err = (proto.MarshalOptions{}).MarshalAppend(append(buf[:0], 0, 0, 0, 0), m); err != nil {
 			p.etcd.fail(err)
 		}
+		binary.BigEndian.PutUint32(buf, uint32(len(buf)-4))
 		if _, err := w.Write(buf); err != nil {
 			return err
 		}
@@ -319,8 +316,8 @@ func (e *etcd) read(conn net.Conn) {
 		if _, err := io.ReadFull(r, buf); err != nil {
 			return
 		}
-		var m raftpb.Message
-		if err := m.Unmarshal(buf); err != nil { // copies everything that it keeps
+		m := &raftpb.Message{}
+		if err := proto.Unmarshal(buf, m); err != nil { // copies everything that it keeps
 			e.fail(err)
 		}
 		if err := e.node.Step(context.Background(), m); err != nil {

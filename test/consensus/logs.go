@@ -123,11 +123,12 @@ func openEtcdLog(dir string) (durableLog, error) {
 }
 
 func (l *etcdLog) append(payloads [][]byte) error {
-	entries := make([]raftpb.Entry, len(payloads))
-	state := raftpb.HardState{Term: 1, Vote: 1, Commit: l.index}
+	entries := make([]*raftpb.Entry, len(payloads))
+	one := new(uint64(1))
+	state := &raftpb.HardState{Term: one, Vote: one, Commit: new(l.index)}
 	for i, p := range payloads {
 		l.index++
-		entries[i] = raftpb.Entry{Term: 1, Index: l.index, Data: p}
+		entries[i] = &raftpb.Entry{Term: one, Index: new(l.index), Data: p}
 	}
 	return l.wal.Save(state, entries)
 }
@@ -151,7 +152,7 @@ func etcdFlushes() (uint64, error) {
 }
 
 func reopenEtcdLog(dir string) error {
-	w, err := wal.Open(zap.NewNop(), dir, walpb.Snapshot{})
+	w, err := wal.Open(zap.NewNop(), dir, &walpb.Snapshot{})
 	if err != nil {
 		return err
 	}
