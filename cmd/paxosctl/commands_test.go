@@ -384,7 +384,7 @@ func TestExitCodes(t *testing.T) {
 		{"another tool's word for an election", "failover", exitUsage, "paxosctl leader transfer --to REGION"},
 		{"no such flag", "status --colour", exitUsage, "unknown flag"},
 		{"JSON by another flag", "status --json", exitUsage, "use -o json"},
-		{"no number", "log read --from two", exitUsage, "for \"--from\" flag: invalid syntax"},
+		{"no number", "log read --from two", exitUsage, "for \"--from\" flag: must be a non-negative integer"},
 		{"a transfer that takes too long", "leader transfer --to r2 --timeout 1ms --dir " + slowDir, exitError, "may have happened all the same"},
 		{"no such format", "status -o xml", exitUsage, "use table or json"},
 		{"an argument too many", "leader r2", exitUsage, "unknown command"},

@@ -140,11 +140,9 @@ func usage(check cobra.PositionalArgs) cobra.PositionalArgs {
 	}
 }
 
-var parsing = regexp.MustCompile(`strconv\.\w+: parsing ".*": `)
-
 // flagError says where the flags are listed.
 func flagError(cmd *cobra.Command, err error) error {
-	said := parsing.ReplaceAllString(err.Error(), "")
+	said := err.Error()
 	if said == "unknown flag: --json" && cmd.Flag("output") != nil {
 		said += ": use -o json"
 	}
