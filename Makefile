@@ -155,7 +155,7 @@ explore: ## every order of events of a few replicas
 	go test ./paxosgroup -count=1 -timeout 20m -run '^TestExplore' -v -explore.states=800000
 
 # Deliberate bugs, each of which the simulator must catch within 2000 seeds; records the seeds in
-# test/sim/mutants, in the tables and README.md.
+# test/sim/mutants, in the tables and testdata/mutants.tsv.
 mutants: ## deliberate bugs that the simulator must catch
 	go test ./test/sim/mutants -count=1 -timeout 120m -v -run '^TestMutants$$' -mutants.all -mutants.record
 

@@ -27,7 +27,7 @@ var (
 	withPoints = flag.Bool("chaos.points", false, "faults at chosen moments too, with a daemon built for it")
 	all        = flag.Bool("chaos.mutants", false, "switch off each safeguard of the table and want it noticed")
 	onlyMutant = flag.String("chaos.mutant", "", "with -chaos.mutants: only those whose name matches this expression")
-	record     = flag.Bool("chaos.record", false, "with -chaos.mutants: write what was noticed into README.md, row by row")
+	record     = flag.Bool("chaos.record", false, "with -chaos.mutants: write what was noticed into "+overlay.ResultsFile+", row by row")
 )
 
 var (
@@ -153,9 +153,8 @@ func TestMutants(t *testing.T) {
 				continue
 			}
 			caught++
-			row := fmt.Sprintf("| %s | %s | %s | %s |", m.name, m.breaks, w, overlay.Cell(noticed))
-			t.Logf("%s (%v)", row, took)
-			rows += row + "\n"
+			t.Logf("%s: noticed by %s (%v): %.200s", m.name, w, took, noticed)
+			rows += overlay.Row(m.name, w.String(), noticed)
 		}
 		if *record && strings.Count(rows, "\n") == len(ways) {
 			writeRows(t, m.name, rows)
@@ -211,7 +210,7 @@ func (w way) String() string {
 	if w.faults != "" {
 		return "faults: " + w.faults
 	}
-	return "`" + w.scenario + w.test + "`"
+	return w.scenario + w.test
 }
 
 func (m mutant) ways() []way {
@@ -238,37 +237,27 @@ func logs(file, line string) bool {
 	return err == nil && number > 0 && number <= len(lines) && strings.Contains(lines[number-1], ".Logf(")
 }
 
-const readme = "README.md"
-
-// writeRows replaces a mutant's rows in the README.
+// writeRows replaces a mutant's recorded results.
 func writeRows(t *testing.T, name, rows string) {
-	text, err := os.ReadFile(readme)
-	if err != nil {
-		t.Fatal(err)
-	}
 	var names []string
 	for _, m := range mutants {
 		names = append(names, m.name)
 	}
-	results, err := overlay.Results(string(text), names, map[string]string{name: rows})
-	if err != nil {
-		t.Fatalf("%s: %v", readme, err)
-	}
-	if err := os.WriteFile(readme, []byte(results), 0o644); err != nil {
+	if err := overlay.Record(names, map[string]string{name: rows}); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// TestReadme checks that the README describes each safeguard as the table does.
-func TestReadme(t *testing.T) {
-	text, err := os.ReadFile(readme)
+// TestResultsAreRecorded checks that each safeguard has a result for every run that the table names.
+func TestResultsAreRecorded(t *testing.T) {
+	results, err := overlay.ReadResults()
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, m := range mutants {
 		for _, w := range m.ways() {
-			if row := fmt.Sprintf("\n| %s | %s | %s | ", m.name, m.breaks, w); !strings.Contains(string(text), row) {
-				t.Errorf("%s: no row in %s says so, with %s (make chaos-mutants CHAOS='-chaos.mutant=%[1]s')", m.name, readme, w)
+			if !results.Has(m.name, w.String()) {
+				t.Errorf("%s: %s has no result of %s (make chaos-mutants CHAOS='-chaos.mutant=%[1]s')", m.name, overlay.ResultsFile, w)
 			}
 		}
 	}

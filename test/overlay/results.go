@@ -1,48 +1,59 @@
 package overlay
 
 import (
-	"errors"
+	"cmp"
+	"os"
 	"strings"
 )
 
-// Around the table of results in a Markdown file.
-const (
-	resultsBegin = "<!-- results: the tests write these rows -->\n"
-	resultsEnd   = "<!-- end of the results -->\n"
-)
+// ResultsFile is where a package records how its tests noticed each mutant. The first line names the columns, which are
+// separated by tabs. Every other line is a [Row].
+const ResultsFile = "testdata/mutants.tsv"
 
-// Results returns text, a Markdown file, with new rows in its table of results. A
-// row begins with the name of a change, and rows holds the lines of one or more for
-// each name. Names gives the order; a name without new rows keeps its old ones, and
-// rows of other names are dropped.
-func Results(text string, names []string, rows map[string]string) (string, error) {
-	before, rest, begins := strings.Cut(text, resultsBegin)
-	table, after, ends := strings.Cut(rest, resultsEnd)
-	lines := strings.SplitAfter(table, "\n")
-	if !begins || !ends || len(lines) < 3 {
-		return "", errors.New("there is no table of results")
-	}
-	header, old := lines[:2], lines[2:]
-	table = strings.Join(header, "")
-	for _, name := range names {
-		if rows[name] != "" {
-			table += rows[name]
-			continue
-		}
-		for _, line := range old {
-			if strings.HasPrefix(line, "| "+name+" |") {
-				table += line
-			}
-		}
-	}
-	return before + resultsBegin + table + resultsEnd + after, nil
+// Row returns a line of [ResultsFile]: the mutant's name, the run that noticed it, and what that run reported.
+func Row(name, run, report string) string {
+	return name + "\t" + run + "\t" + shorten(report) + "\n"
 }
 
-// Cell returns s as a cell of a Markdown table: one line, which ends after a whole
-// word if s is long.
-func Cell(s string) string {
+// Results is the text of [ResultsFile].
+type Results string
+
+// ReadResults reads the results of the package in the working directory.
+func ReadResults() (Results, error) {
+	text, err := os.ReadFile(ResultsFile)
+	return Results(text), err
+}
+
+// Has reports whether a row says that the run noticed the mutant.
+func (r Results) Has(name, run string) bool {
+	return strings.Contains(string(r), "\n"+name+"\t"+run+"\t")
+}
+
+// Record writes new rows into the results of the package in the working directory. Rows holds one or more lines for each
+// mutant that was run. Names lists all mutants in their order: one without new rows keeps its old ones, and the rows of
+// other names are dropped.
+func Record(names []string, rows map[string]string) error {
+	results, err := ReadResults()
+	if err != nil {
+		return err
+	}
+	header, body, _ := strings.Cut(string(results), "\n")
+	old := map[string]string{}
+	for line := range strings.Lines(body) {
+		name, _, _ := strings.Cut(line, "\t")
+		old[name] += line
+	}
+	text := []byte(header + "\n")
+	for _, name := range names {
+		text = append(text, cmp.Or(rows[name], old[name])...)
+	}
+	return os.WriteFile(ResultsFile, text, 0o644)
+}
+
+// shorten returns a report as one line without tabs. A long report ends after a whole word.
+func shorten(report string) string {
 	const bytesMax = 140
-	s = strings.Join(strings.Fields(s), " ")
+	s := strings.Join(strings.Fields(report), " ")
 	if len(s) > bytesMax {
 		s = strings.ToValidUTF8(s[:bytesMax], "")
 		if end := strings.LastIndexByte(s, ' '); end > 0 {
@@ -50,5 +61,5 @@ func Cell(s string) string {
 		}
 		s += " …"
 	}
-	return strings.ReplaceAll(s, "|", `\|`)
+	return s
 }

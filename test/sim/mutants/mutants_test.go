@@ -22,7 +22,7 @@ var (
 	all   = flag.Bool("mutants.all", false, "look for each bug from the first seed on, in up to -mutants.seeds, and print the table")
 	seeds = flag.Int("mutants.seeds", 2000, "with -mutants.all: seeds after which a bug counts as not caught")
 	fresh = flag.Bool("mutants.fresh", false, "with -mutants.all: only bugs that no seed is recorded for")
-	write = flag.Bool("mutants.record", false, "with -mutants.all: write the seeds into the tables, and the results into README.md")
+	write = flag.Bool("mutants.record", false, "with -mutants.all: write the seeds into the tables, and the results into "+overlay.ResultsFile)
 	only  = flag.String("mutants.only", "", "only bugs whose name contains this")
 )
 
@@ -33,7 +33,6 @@ const (
 	// tries the first again seeds.
 	window = 60
 	again  = 300
-	readme = "README.md"
 )
 
 var tables = []string{"table_test.go", "shards_test.go", "databases_test.go", "pieces_test.go", "recovery_test.go", "outages_test.go"}
@@ -132,7 +131,7 @@ func TestMutants(t *testing.T) {
 			case !v.caught:
 				t.Errorf("%s: not caught by seeds %d to %d. If the code has changed since they were recorded: make mutants records new seeds, or shows that the simulator no longer notices what this breaks: %s", m.name, from, from+uint64(n)-1, m.breaks)
 			case *all:
-				t.Logf("%s", row(m, v))
+				t.Log(strings.TrimSpace(row(m, v)))
 			}
 		})
 	}
@@ -149,7 +148,7 @@ func TestMutants(t *testing.T) {
 	}
 }
 
-// record writes the seeds that caught bugs to the table and the README.
+// record writes the seeds that caught bugs into the tables, and records what they reported.
 func record(t *testing.T, verdicts []verdict) {
 	files := map[string]string{}
 	for _, name := range tables {
@@ -166,13 +165,11 @@ func record(t *testing.T, verdicts []verdict) {
 		for _, name := range tables {
 			files[name] = entry.ReplaceAllString(files[name], fmt.Sprintf("${1} seed: %d,", verdicts[i].seed))
 		}
-		rows[m.name] = row(m, verdicts[i]) + "\n"
+		rows[m.name] = row(m, verdicts[i])
 	}
-	results, err := overlay.Results(readFile(t, readme), names, rows)
-	if err != nil {
-		t.Fatalf("%s: %v", readme, err)
+	if err := overlay.Record(names, rows); err != nil {
+		t.Fatal(err)
 	}
-	files[readme] = results
 	for name, text := range files {
 		if err := os.WriteFile(name, []byte(text), 0o644); err != nil {
 			t.Fatal(err)
@@ -180,18 +177,20 @@ func record(t *testing.T, verdicts []verdict) {
 	}
 }
 
-// row is a bug's line in the README.
+// row is a bug's line in the results.
 func row(m mutant, v verdict) string {
-	return fmt.Sprintf("| %s | %s | %s | %d |", m.name, m.breaks, overlay.Cell(shorten(v.why)), v.seed)
+	return overlay.Row(m.name, fmt.Sprint(v.seed), shorten(v.why))
 }
 
-// TestReadme checks that the README describes each bug as the table does.
-func TestReadme(t *testing.T) {
-	text := readFile(t, readme)
+// TestResultsAreRecorded checks that each bug has a result for the seed that the table names.
+func TestResultsAreRecorded(t *testing.T) {
+	results, err := overlay.ReadResults()
+	if err != nil {
+		t.Fatal(err)
+	}
 	for _, m := range table {
-		row := regexp.MustCompile(fmt.Sprintf(`(?m)^\| %s \| %s \| .* \| %d \|$`, regexp.QuoteMeta(m.name), regexp.QuoteMeta(m.breaks), m.seed))
-		if !row.MatchString(text) {
-			t.Errorf("%s: no row in %s says so, with seed %d (make mutants)", m.name, readme, m.seed)
+		if !results.Has(m.name, fmt.Sprint(m.seed)) {
+			t.Errorf("%s: %s has no result of seed %d (make mutants)", m.name, overlay.ResultsFile, m.seed)
 		}
 	}
 }
