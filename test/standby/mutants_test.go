@@ -26,7 +26,7 @@ var mutants = []struct {
 		Before: "case h.kind == sqltext.Notifies && ", After: "case !ON && h.kind == sqltext.Notifies && "}}},
 		`^a notification, on listen.postgres_read`},
 	{overlay.Mutant{Name: "setval of a new sequence waits for a mark", Objects: []overlay.Edit{{File: "builtins",
-		Before: "IF NOT quorate.is_sidecar() THEN PERFORM quorate.send_sequence", After: "IF false THEN PERFORM quorate.send_sequence"}}},
+		Before: "result := ORIGINAL; PERFORM quorate.send_sequence($1);", After: "result := ORIGINAL;"}}},
 		`^(setval [a-z ]+|an import with its sequence), on listen.postgres:`},
 	{overlay.Mutant{Name: "a follower gives its own WAL position", Objects: []overlay.Edit{{File: "standby", Before: "    RETURN own;", After: "    RETURN NULL;"}}},
 		`^pg_current_wal_lsn, on listen.postgres_read`},
