@@ -316,7 +316,7 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.check_draws_again() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    portal refcursor := NEW.portal;
+    portal refcursor := NEW.portal::text::refcursor;
 BEGIN
     CLOSE portal;
     IF NOT quorate.draws_only_from(NEW.log) THEN
