@@ -44,8 +44,9 @@
 //     particular, no leader or candidate among them has counted what depends on n.
 //
 // If the replicas that heard of n are unavailable, or lost that in a power failure before
-// it was saved, the restored disk is not recognised; docs/decisions/consensus.md#0026 argues
-// why that would need a second round trip.
+// it was saved, the restored disk is not recognised;
+// docs/decisions/consensus.md#a-replica-proves-that-its-disk-was-not-set-back
+// argues why that would need a second round trip.
 //
 // # Links
 //

@@ -12,7 +12,7 @@ import (
 // met it and know nothing of it that its disk lacks: as many as could elect a leader
 // and choose an entry with it. So it asks for no more than the group needs to go on
 // with it. (Why it cannot ask for more, and what that leaves, is argued in
-// docs/decisions/consensus.md#0026.)
+// docs/decisions/consensus.md#a-replica-proves-that-its-disk-was-not-set-back.)
 //
 // While it lasts, the replica asks, and learns what is chosen, and says nothing that
 // anybody could count: no vote, acceptance or grant of a lease. Safe for concurrent

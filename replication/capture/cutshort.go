@@ -9,7 +9,8 @@ import (
 // The server cuts a block short if it has to read a catalog for a subtransaction that is already rolled back. It then
 // discards the rest of the block, and ends the block as if it were complete. Two things in that rest can belong to the
 // transaction that goes on: the catalog snapshots of other transactions' commits, and a logical message that ends
-// where the failing change begins. This file looks for both in the WAL. Decision 0194 shows why nothing else is lost.
+// where the failing change begins. This file looks for both in the WAL.
+// docs/decisions/consensus.md#blocks-that-are-cut-short shows why nothing else is lost.
 
 // cutShort is what the blocks of one running transaction may have lost.
 type cutShort struct {

@@ -21,7 +21,7 @@ import (
 
 // lives records the newest known state of every replica's log, this one's included.
 // With it a replica whose disk was restored to an earlier state is recognised
-// (docs/decisions/consensus.md#0026).
+// (docs/decisions/consensus.md#a-replica-proves-that-its-disk-was-not-set-back).
 //
 // A new start of a replica is saved before the replica is answered. How far its log is
 // flushed is updated with every message, and saved within livesKeptEvery.

@@ -20,7 +20,8 @@ import (
 	"quorate/tracing/wait"
 )
 
-// keeping lets a session go on with the next leader when its own is lost. See decision 0154.
+// keeping lets a session go on with the next leader when its own is lost.
+// See docs/decisions/gateway.md#sessions-outlast-the-leader.
 type keeping struct {
 	gateway *Gateway
 	session *session

@@ -9,7 +9,8 @@ import (
 	"quorate/sidecar/gateway/refusal"
 )
 
-// A request that no server has yet belongs to the gateway, which fails it if the client cancels. See decision 0175.
+// A request that no server has yet belongs to the gateway, which fails it if the client cancels.
+// See docs/decisions/gateway.md#requests-that-no-server-has-yet.
 
 const (
 	// pipelinePause is how long a client must be silent before its cancelled pipeline counts as complete.

@@ -20,7 +20,8 @@ const guardEvery = 10 * time.Second
 const guardSkippedMax = time.Minute - guardEvery/2
 
 // guardOtherDatabases keeps tables out of the server's other databases. What it finds there never ends the
-// session: the region goes on, and HEALTH tells. See docs/decisions/roles-and-databases.md#0043.
+// session: the region goes on, and HEALTH tells.
+// See docs/decisions/roles-and-databases.md#databases-that-are-not-replicated-refuse-tables.
 func (c *connection) guardOtherDatabases(ctx context.Context) error {
 	looking := pgserver.PeriodicCheck{What: "guard the other databases", Log: c.log}
 	due := c.server.Catalogs.DueWithin(guardSkippedMax)

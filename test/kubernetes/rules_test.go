@@ -13,7 +13,8 @@ import (
 	"quorate/sidecar/status/site"
 )
 
-// The rules of the chart, as decisions 0152, 0189 and 0190 list them. Each violation begins with one of them.
+// The rules of the chart, as docs/decisions/operations.md#kubernetes lists them.
+// Each violation begins with one of them.
 const (
 	ruleTLS      = "no port is open without TLS"
 	ruleCreate   = "nothing permits a second cluster"

@@ -7,6 +7,8 @@ import (
 	"github.com/yuin/goldmark/ast"
 )
 
+const decisionsDir = "docs/decisions/"
+
 var (
 	// An abbreviated hash has both digits and letters. Longer words are the ids of clusters and keys.
 	commitHash  = regexp.MustCompile(`\b[0-9a-f]{7,12}\b`)

@@ -1,6 +1,6 @@
 // Command markdown checks the code fences and the links of all Markdown files that git tracks.
-// In the manual it also refuses commit hashes and talk of past versions, and in every tracked file
-// a citation of a decision that docs/decisions does not have. It prints each fault as
+// In the manual it also refuses commit hashes and talk of past versions, and in every other tracked file
+// a citation of a page or a heading that the manual does not have. It prints each fault as
 // "file:line: what is wrong". It makes no network request, so a link to another site is not followed.
 //
 //	go run ./test/markdown

@@ -91,23 +91,19 @@ func TestDiary(t *testing.T) {
 
 func TestCitations(t *testing.T) {
 	// The source is put together here, because this file's own citations are checked too.
-	source := strings.NewReplacer("WORD", "decision", "DIR/", decisionsDir).Replace(`// See WORD 0001, and DIR/log.md#0001.
-// See WORDs 0001 and
-// 0002.
-// See DIR/log.md#0003 and DIR/gone.md.
-`)
+	source := strings.ReplaceAll(`// See DIR/log.md#the-log, and DIR/log.md.
+// See DIR/log.md#terms and DIR/gone.md.
+`, "DIR/", decisionsDir)
 	faults, err := check(fstest.MapFS{
-		decisionsDir + "log.md": {Data: []byte(`# Log <a id="0001"></a>`)},
-		"docs/other.md":         {Data: []byte(`# Other <a id="0002"></a>`)},
+		decisionsDir + "log.md": {Data: []byte("# The log")},
 		"main.go":               {Data: []byte(source)},
-	}, []string{decisionsDir + "log.md", "docs/other.md", "main.go", "deleted.go"})
+	}, []string{decisionsDir + "log.md", "main.go", "deleted.go"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := []fault{
-		{"main.go", 2, "decision " + "0002 is no anchor of a page in " + decisionsDir},
-		{"main.go", 4, "reference to " + decisionsDir + "log.md#0003: " + decisionsDir + "log.md has no anchor #0003"},
-		{"main.go", 4, "reference to " + decisionsDir + "gone.md: " + decisionsDir + "gone.md does not exist"},
+		{"main.go", 2, "reference to " + decisionsDir + "log.md#terms: " + decisionsDir + "log.md has no anchor #terms"},
+		{"main.go", 2, "reference to " + decisionsDir + "gone.md: " + decisionsDir + "gone.md does not exist"},
 	}
 	if !slices.Equal(faults, want) {
 		t.Errorf("got  %v\nwant %v", faults, want)

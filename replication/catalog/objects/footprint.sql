@@ -24,7 +24,8 @@
 --
 -- Two grants on the same row of a catalog need no key, because the server refuses one of them.
 -- The functions run with the search_path and the rights of their callers in ddl.sql and ddl_end.sql. Every command pays for them
--- (decision 0226). To start a query costs in proportion to its plan, so they prefer expressions and several small queries.
+-- (docs/decisions/schema-changes.md#the-footprint-is-always-computed).
+-- To start a query costs in proportion to its plan, so they prefer expressions and several small queries.
 
 -- object_kind sorts the types of objects. A part goes by the name of its table, and a nameless object is found without a name.
 CREATE OR REPLACE FUNCTION quorate.object_kind(type text) RETURNS text

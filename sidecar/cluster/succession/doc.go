@@ -1,6 +1,7 @@
 // Package succession decides who leads next. Its input is why a leader would give way, and what is known of the regions.
 // Its output is the order in which they should be asked, and whether giving way helps at all. It reads no clock and
-// does no I/O: package shard gathers the input and acts. docs/decisions/leadership.md#causes lists the causes.
+// does no I/O: package shard gathers the input and acts.
+// docs/reference/leadership.md#when-a-leader-gives-way lists the causes.
 //
 // Invariants, exercised by TestEveryCauseAgainstEveryPairOfHandicaps and TestGeneratedClusters:
 //

@@ -8,7 +8,8 @@ import (
 // KeepSetting is the setting of PostgreSQL with which a role, a database or a session chooses its Keep.
 const KeepSetting = "quorate.keep_session"
 
-// Keep says what becomes of a session at listen.postgres when its leader fails. See decision 0182.
+// Keep says what becomes of a session at listen.postgres when its leader fails.
+// See docs/decisions/gateway.md#a-session-chooses-its-fate.
 type Keep string
 
 // The choices.
@@ -44,7 +45,8 @@ func parseKeepSessions(value string) (_ Keep, valid bool) {
 // KeepsSessions returns the choice of the sessions that make none.
 func (c *Config) KeepsSessions() Keep { return cmp.Or(c.Gateway.KeepSessions, KeepSafe) }
 
-// FailoverError is the kind of error that ends a session which has lost its transaction with the leader. See decision 0182.
+// FailoverError is the kind of error that ends a session which has lost its transaction with the leader.
+// See docs/decisions/gateway.md#a-session-chooses-its-fate.
 type FailoverError string
 
 // FailoverConnection, an error of class 08, is the only kind.
