@@ -24,7 +24,7 @@ func newDiagnoser(back *backend) *diagnoser.Diagnoser {
 
 // capacity returns what can run out in this region.
 func (b *backend) capacity(ctx context.Context) *consolepb.CapacityReply {
-	capacity := examination.Capacity(ctx, b.cfg.Log, b.db)
+	capacity := examination.Capacity(ctx, b.cfg, b.db)
 	if p, err := b.serving(); err == nil {
 		capacity.LogBytes = p.main.Space().Disk().Bytes()
 	}

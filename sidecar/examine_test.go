@@ -24,6 +24,9 @@ func TestExamineBeforeJoining(t *testing.T) {
 	found := 0
 	for _, f := range (&backend{cfg: cfg, db: db, note: err.Error()}).examine(t.Context(), time.Minute).GetFindings() {
 		if strings.Contains(f.GetProblem(), "connect to PostgreSQL") {
+			t.Errorf("the driver's error is a finding: %v", f)
+		}
+		if strings.HasPrefix(f.GetProblem(), "PostgreSQL in r1 is not running (nothing listens at ") {
 			found++
 		}
 	}

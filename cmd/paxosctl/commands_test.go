@@ -428,23 +428,6 @@ func TestNobodyAtTheUsualAddress(t *testing.T) {
 	}
 }
 
-func TestPlain(t *testing.T) {
-	for _, tc := range []struct{ message, want string }{
-		{`connection error: desc = "transport: Error while dialing: dial tcp 127.0.0.1:7461: connect: connection refused"`, "connection refused"},
-		{`does not answer: connection error: desc = "transport: authentication handshake failed: read tcp 127.0.0.1:1->127.0.0.1:2: read: connection reset by peer"`,
-			"does not answer: the connection was closed"},
-		{`connection error: desc = "transport: authentication handshake failed: context deadline exceeded"`, "timed out"},
-		{`connection error: desc = "transport: Error while dialing: dial tcp: lookup db9: no such host"`, "dial tcp: lookup db9: no such host"},
-		{`connection error: desc = "transport: authentication handshake failed: x509: unknown authority (\"demo\")"`, `authentication handshake failed: x509: unknown authority ("demo")`},
-		{"does not answer: context deadline exceeded while waiting for connections to become ready", "does not answer: timed out"},
-		{"the disk is full", "the disk is full"},
-	} {
-		if got := plain(tc.message); got != tc.want {
-			t.Errorf("%s: %q, want %q", tc.message, got, tc.want)
-		}
-	}
-}
-
 // A suspended sidecar accepts connections but does not answer. The others are enough to
 // find the leader, and only its own answer is missing.
 func TestSilentSidecar(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/admin/adminpb"
+	"quorate/sidecar/status/outage"
 )
 
 // The exit codes, the same for every command; see exitCodesHelp.
@@ -96,7 +97,7 @@ func fromRPC(doing string, err error) error {
 		code = exitGivenUp
 	}
 	message := plain(s.Message())
-	if s.Code() == codes.DeadlineExceeded && message == admin.TimedOut {
+	if s.Code() == codes.DeadlineExceeded && message == outage.TimedOut {
 		message = "it did not end in time, and may have happened all the same"
 	}
 	if message != s.Message() && s.Code() == codes.Unavailable {
@@ -114,8 +115,8 @@ type answerError struct {
 func (e *answerError) Unwrap() error           { return e.error }
 func (e *answerError) Reason() *adminpb.Reason { return e.reason }
 
-// plain is admin.Plain. Older sidecars send their messages as gRPC has worded them.
-func plain(message string) string { return admin.Plain(message) }
+// plain is outage.Plain. Older sidecars send their messages as gRPC has worded them.
+func plain(message string) string { return outage.Plain(message) }
 
 // usage gives errors in a command's arguments exit code 2, and says what would be right.
 func usage(check cobra.PositionalArgs) cobra.PositionalArgs {

@@ -7,11 +7,10 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc/status"
-
 	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/outage"
 )
 
 // Duties implements sidecarpb.RecordsServer, from any region.
@@ -29,7 +28,7 @@ func (r *Records) Duties(ctx context.Context, req *sidecarpb.DutiesRequest) (*si
 			reply, err = client.Duties(ctx, &sidecarpb.DutiesRequest{ClusterId: c.clusterID, Name: req.Name})
 		}
 		if err != nil {
-			reply = &sidecarpb.DutiesReply{Duties: []string{"it does not answer: " + status.Convert(err).Message()}}
+			reply = &sidecarpb.DutiesReply{Duties: []string{"it does not answer: " + outage.Reason(err)}}
 		}
 		return reply, nil
 	}

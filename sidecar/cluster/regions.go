@@ -21,6 +21,7 @@ import (
 	"quorate/sidecar/status/fanout"
 	"quorate/sidecar/status/health"
 	"quorate/sidecar/status/liveness"
+	"quorate/sidecar/status/outage"
 )
 
 // AnswerWithin bounds the wait for another region's answer.
@@ -124,7 +125,7 @@ func (r *Regions) note(region string, clusterID uint64, reply *sidecarpb.RegionR
 		s = r.last[region]
 		s.Name, s.Reachable, s.Healthy, s.CaughtUp, s.Writable, s.LeaseLeft = region, false, false, false, false, 0
 		s.IndexBuilds, s.LogHolds = nil, nil
-		s.Health, s.Problems = "does not answer: "+admin.Plain(status.Convert(err).Message()), health.Kinds{health.Unreachable}
+		s.Health, s.Problems = "does not answer: "+outage.Reason(err), health.Kinds{health.Unreachable}
 		if s.SilentSince = r.now[region].SilentSince; s.SilentSince.IsZero() {
 			s.SilentSince = time.Now().UTC()
 		}

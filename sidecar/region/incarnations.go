@@ -19,6 +19,7 @@ import (
 	"quorate/sidecar/shard/database"
 	"quorate/sidecar/shard/seeding"
 	"quorate/sidecar/status/health"
+	"quorate/sidecar/status/outage"
 	"quorate/tick"
 )
 
@@ -71,9 +72,13 @@ func (r *Region) runIncarnations(ctx context.Context, db *pgserver.Server, membe
 
 // fail shows an error in HEALTH, and logs it if it is new.
 func (r *Region) fail(err error) {
+	problem := health.Of(err.Error(), cmp.Or(pgserver.LockoutFix(err), health.CheckServer))
+	st := r.main.Group().Status()
+	if down := outage.ServerDown(r.cfg.Region, st.Membership.Votes(st.ID), err); down != "" {
+		problem = health.Of(down, outage.StartServer)
+	}
 	news := false // every attempt finds the same error again
 	r.mu.Update(func() {
-		problem := health.Of(err.Error(), cmp.Or(pgserver.LockoutFix(err), health.CheckServer))
 		news = !slices.Contains(r.health.Set(health.OutOfService, problem), problem)
 		r.main.Stop()
 		r.health.NoteWrite(err, time.Now())

@@ -21,6 +21,7 @@ import (
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/outage"
 )
 
 const (
@@ -163,7 +164,7 @@ func (v *verifyRun) catchUp(ctx context.Context, ahead int) error {
 			case r.done > before:
 				progress = time.Now()
 			case time.Since(heard) > answersWithin:
-				r.lost = "it does not answer: " + status.Convert(err).Message()
+				r.lost = "it does not answer: " + outage.Reason(err)
 			case time.Since(progress) > comparedWithin:
 				r.lost = fmt.Sprintf("it has not reached part %d within %v: its replay is behind, or stopped", r.done+1, comparedWithin)
 			default:

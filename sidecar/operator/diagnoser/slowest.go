@@ -13,6 +13,7 @@ import (
 	"quorate/sidecar/status/diagnosis"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
 	"quorate/sidecar/status/fanout"
+	"quorate/sidecar/status/outage"
 )
 
 // Slowest implements diagnosispb.DiagnosisServer.
@@ -72,7 +73,7 @@ func (d *Diagnoser) addSlowestElsewhere(ctx context.Context, r *diagnosispb.Slow
 		case codes.OK:
 			reply.Commits, reply.ForgottenNs = append(reply.Commits, a.Value.GetCommits()...), max(reply.ForgottenNs, a.Value.GetForgottenNs())
 		default:
-			reply.Unanswered[a.Region] = "does not answer: " + status.Convert(a.Err).Message()
+			reply.Unanswered[a.Region] = "does not answer: " + outage.Reason(a.Err)
 		}
 	}
 }

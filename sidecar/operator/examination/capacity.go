@@ -1,6 +1,7 @@
 package examination
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -9,12 +10,13 @@ import (
 	"quorate/sidecar/operator/console/consolepb"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/sidecar/status/outage"
 )
 
 // Capacity measures the disks of the log and of the server, and says why one could not be measured. db may be nil.
-func Capacity(ctx context.Context, log config.Log, db *pgserver.Server) *consolepb.CapacityReply {
-	c := &consolepb.CapacityReply{LogBytesMax: int64(log.MaxBytes)}
-	for _, dir := range log.Directories() {
+func Capacity(ctx context.Context, cfg *config.Config, db *pgserver.Server) *consolepb.CapacityReply {
+	c := &consolepb.CapacityReply{LogBytesMax: int64(cfg.Log.MaxBytes)}
+	for _, dir := range cfg.Log.Directories() {
 		if disk, err := diskOf(dir); err != nil {
 			c.Unknown = append(c.Unknown, fmt.Sprintf("the free space in %s is unknown: %v", dir, err))
 		} else if c.LogDisk == nil || disk.Free < c.LogDisk.Free {
@@ -26,7 +28,7 @@ func Capacity(ctx context.Context, log config.Log, db *pgserver.Server) *console
 	}
 	var err error
 	if c.ServerDisk, err = diskOfServer(ctx, db); err != nil {
-		c.Unknown = append(c.Unknown, fmt.Sprintf("the free space of PostgreSQL is unknown: %v", err))
+		c.Unknown = append(c.Unknown, "the free space of PostgreSQL is unknown: "+cmp.Or(outage.ServerDown(cfg.Region, false, err), err.Error()))
 	}
 	return c
 }

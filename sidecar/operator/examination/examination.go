@@ -21,6 +21,7 @@ import (
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/diagnosis"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
+	"quorate/sidecar/status/outage"
 	"quorate/sidecar/status/site"
 )
 
@@ -90,11 +91,15 @@ func Examine(ctx context.Context, s Subject, within time.Duration) *diagnosispb.
 // addHealth adds a problem of HEALTH. If that repeats a finding, it only gives that one its code. connected says
 // whether the examination has reached PostgreSQL.
 func (e *examination) addHealth(problem *diagnosispb.Finding, connected bool) {
-	unconnected := !connected && strings.Contains(problem.Problem, "connect to PostgreSQL")
+	serverDown := problem.Fix == outage.StartServer
+	unconnected := !connected && (serverDown || strings.Contains(problem.Problem, "connect to PostgreSQL"))
 	for _, f := range e.Findings {
 		repeats := strings.Contains(problem.Problem, f.Problem) || unconnected && f.Check == "postgres"
 		if repeats && (f.Code == "" || f.Code == problem.Code) {
 			f.Code = problem.Code
+			if serverDown && f.Fix == problem.Fix { // HEALTH also says whether the region votes.
+				f.Problem = problem.Problem
+			}
 			return
 		}
 	}

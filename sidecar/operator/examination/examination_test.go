@@ -17,6 +17,7 @@ import (
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
+	"quorate/sidecar/status/outage"
 )
 
 func TestDisk(t *testing.T) {
@@ -64,6 +65,16 @@ func TestRepeatedProblemKeepsItsCode(t *testing.T) {
 	}
 	if want := "disk log_full, postgres out_of_service, health seeding_failed"; strings.Join(got, ", ") != want {
 		t.Errorf("got %q, want %s", got, want)
+	}
+}
+
+func TestServerThatIsDownIsOneFinding(t *testing.T) {
+	const inHealth = "PostgreSQL in r1 is not running; its sidecar still votes (nothing listens at 127.0.0.1:5432)"
+	e := &examination{&diagnosispb.Report{Region: "r1"}}
+	e.add("error", "postgres", "PostgreSQL in r1 is not running (nothing listens at 127.0.0.1:5432)", outage.StartServer)
+	e.addHealth(&diagnosispb.Finding{Check: "health", Code: "out_of_service", Problem: inHealth, Fix: outage.StartServer}, false)
+	if len(e.Findings) != 1 || e.Findings[0].GetProblem() != inHealth || e.Findings[0].GetCode() != "out_of_service" {
+		t.Errorf("got %v", e.Findings)
 	}
 }
 

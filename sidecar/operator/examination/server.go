@@ -18,6 +18,7 @@ import (
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/sidecar/status/diagnosis"
+	"quorate/sidecar/status/outage"
 )
 
 // serverCheck is one step in the examination of PostgreSQL. It adds what it finds, and returns an error if it could not look.
@@ -66,7 +67,7 @@ func (e *examination) server(ctx context.Context, db *pgserver.Server, checks []
 		e.leaveOut(checks, within)
 		return true
 	case err != nil:
-		e.add(diagnosis.SeverityError, "postgres", err.Error(), reconnection(err))
+		e.add(diagnosis.SeverityError, "postgres", cmp.Or(outage.ServerDown(e.Region, false, err), err.Error()), reconnection(err))
 		return false
 	}
 	defer pgsession.Close(conn)
@@ -117,7 +118,7 @@ func reconnection(err error) string {
 	if pgserver.Crowded(err) {
 		return "SELECT usename, application_name, state, count(*) FROM pg_stat_activity GROUP BY 1, 2, 3; -- then use a pool, or raise max_connections"
 	}
-	return "systemctl status postgresql; systemctl start postgresql # if it runs: correct the port in postgres.dsn in /etc/quorate/region.yaml"
+	return outage.StartServer
 }
 
 // addProblems adds what a check of package preflight has found, also before an error. It returns that error.

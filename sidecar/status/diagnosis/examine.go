@@ -3,7 +3,6 @@ package diagnosis
 import (
 	"context"
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 
@@ -11,9 +10,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
 	"quorate/sidecar/status/health"
+	"quorate/sidecar/status/outage"
 )
 
 // How long regions may take. Who waits for a region that asks others waits longer than
@@ -93,10 +92,6 @@ func Region(ctx context.Context, name string, conn grpc.ClientConnInterface, wit
 	return report
 }
 
-// hungUp matches a handshake that nothing answered: a proxy accepts connections for a sidecar
-// that is down.
-var hungUp = regexp.MustCompile(`connection reset|broken pipe|\bEOF\b|deadline exceeded`)
-
 // Unexamined is the report of a region that did not examine itself because of err.
 func Unexamined(region string, err error) *diagnosispb.Report {
 	f := &diagnosispb.Finding{Severity: SeverityError, Region: region, Check: checkReachable, Code: string(health.Unreachable),
@@ -109,9 +104,10 @@ func Unexamined(region string, err error) *diagnosispb.Report {
 	case codes.PermissionDenied:
 		f.Problem, f.Fix = "the region refuses to answer: "+s.Message(), "paxosctl cert show /etc/quorate/*.crt"
 	default:
-		reason := admin.Plain(s.Message())
-		f.Problem += ": " + reason
-		if strings.Contains(reason, "handshake failed") && !hungUp.MatchString(reason) { // the sidecar runs
+		f.Problem += ": " + outage.Reason(err)
+		if outage.IsSilence(err) {
+			f.Problem += "; it is " + outage.StoppedOrCut
+		} else if outage.IsDistrust(err) {
 			f.Fix = "sha256sum /etc/quorate/ca.crt; paxosctl cert show /etc/quorate/*.crt"
 			if strings.Contains(s.Message(), "has expired") {
 				f.Fix = fmt.Sprintf("paxosctl cert renew --ca-dir ca %s/%[1]s.crt", region)

@@ -7,10 +7,9 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/status"
 
-	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
+	"quorate/sidecar/status/outage"
 	"quorate/tracing/recent"
 )
 
@@ -28,7 +27,7 @@ func Passage(ctx context.Context, region string, conn grpc.ClientConnInterface, 
 	}
 	switch {
 	case err != nil:
-		return &diagnosispb.Passage{Region: region, Unanswered: "does not answer: " + admin.Plain(status.Convert(err).Message())}
+		return &diagnosispb.Passage{Region: region, Unanswered: "does not answer: " + outage.Reason(err)}
 	case len(reply.GetPassages()) != 1:
 		return &diagnosispb.Passage{Region: region, Unanswered: "does not know the slot"}
 	}
