@@ -23,7 +23,13 @@ const (
 func (p *parts) watchRegions(ctx context.Context, events *console.Events) error {
 	covered := time.Now()
 	for tick.Wait(ctx, statusLook) == nil {
-		st, own := p.main.Group().Status(), admin.RegionStatus{Name: p.cfg.Region, Reachable: true}
+		own := admin.RegionStatus{Name: p.cfg.Region, Reachable: true}
+		if len(p.region.Health().Current(health.OutOfService, time.Now())) > 0 {
+			own.Problems = health.Kinds{health.OutOfService}
+			// The publisher of the SQL views usually asks the regions, but it runs only while the database is in service.
+			p.main.Peers().AskEach(ctx, p.cfg.Others(), p.clusterID)
+		}
+		st := p.main.Group().Status()
 		leader, _ := st.Membership.Member(st.Leader)
 		own.Leader = leader.Region
 		v := p.main.Peers().Latest(own, st.Membership)

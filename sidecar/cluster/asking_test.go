@@ -40,3 +40,30 @@ func TestAskAll(t *testing.T) {
 		t.Errorf("a region that does not know a shard yet: %+v", s)
 	}
 }
+
+// A question that its caller has cancelled does not make a region silent, but one that has failed does.
+func TestCancelledQuestionIsNoSilence(t *testing.T) {
+	l, server := listenLocally(t), grpc.NewServer()
+	sidecarpb.RegisterShardsServer(server, &twoShards{})
+	go func() { _ = server.Serve(l) }()
+	defer server.Stop()
+	cfg := &config.Config{Region: "r1", Regions: []config.Region{{Name: "r1"}, {Name: "r2", Peer: l.Addr().String()}}}
+	clients := NewClients(cfg, plain(t, cfg))
+	defer clients.Close()
+	eu := NewRegions(cfg, clients).In("eu")
+	eu.note("r2", 1, &sidecarpb.RegionReply{}, nil)
+
+	cancelled, cancel := context.WithCancel(t.Context())
+	cancel()
+	if eu.Ask(cancelled, "r2", 1).Reachable || len(eu.AskEach(cancelled, []string{"r2"}, 1).Silent()) != 1 || len(AskAll(cancelled, 1, []*Regions{eu}).Silent()) != 1 {
+		t.Error("a cancelled question has an answer")
+	}
+	if s := eu.now["r2"]; !s.Reachable || !s.SilentSince.IsZero() {
+		t.Errorf("after cancelled questions: %+v", s)
+	}
+	server.Stop()
+	eu.Ask(t.Context(), "r2", 1)
+	if s := eu.now["r2"]; s.Reachable || s.SilentSince.IsZero() {
+		t.Errorf("after the region has stopped: %+v", s)
+	}
+}

@@ -91,10 +91,21 @@ func (r *Regions) ask(ctx context.Context, region string, clusterID uint64) (*si
 // Ask returns the state of a region, or its last known state. clusterID is 0 before
 // this region has joined.
 func (r *Regions) Ask(ctx context.Context, region string, clusterID uint64) admin.RegionStatus {
-	ctx, cancel := context.WithTimeout(ctx, AnswerWithin)
+	within, cancel := context.WithTimeout(ctx, AnswerWithin)
 	defer cancel()
-	reply, err := r.ask(ctx, region, clusterID)
-	return r.note(region, clusterID, reply, err)
+	reply, err := r.ask(within, region, clusterID)
+	return r.noteUnlessAbandoned(ctx, region, clusterID, reply, err)
+}
+
+// noteUnlessAbandoned is note for a question of the caller with this context. A caller that has given up, as at a
+// step-down, has learned nothing about the region. So only that caller is told of a missing answer.
+func (r *Regions) noteUnlessAbandoned(caller context.Context, region string, clusterID uint64, reply *sidecarpb.RegionReply, err error) admin.RegionStatus {
+	if err == nil || caller.Err() == nil {
+		return r.note(region, clusterID, reply, err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.unanswered(region, clusterID, err)
 }
 
 // note keeps a region's answer, and returns its state.
@@ -122,26 +133,31 @@ func (r *Regions) note(region string, clusterID uint64, reply *sidecarpb.RegionR
 		}
 	}()
 	if err != nil {
-		s = r.last[region]
-		s.Name, s.Reachable, s.Healthy, s.CaughtUp, s.Writable, s.LeaseLeft = region, false, false, false, false, 0
-		s.IndexBuilds, s.LogHolds = nil, nil
-		s.Health, s.Problems = "does not answer: "+outage.Reason(err), health.Kinds{health.Unreachable}
-		if s.SilentSince = r.now[region].SilentSince; s.SilentSince.IsZero() {
-			s.SilentSince = time.Now().UTC()
-		}
-		if admin.ReasonOf(err).GetCode() == admin.ReasonJoining {
-			s.Standing, s.SilentSince, s.Health = admin.StandingJoining, time.Time{}, status.Convert(err).Message()
-			s.Problems = health.OfJoining(s.Health)
-		}
-		if clusterID == 0 {
-			s.SilentSince = time.Time{}
-			s.Health = "unknown, because the sidecar of region " + r.cfg.Region + " does not take part in the cluster: see its HEALTH"
-		}
-		return s
+		return r.unanswered(region, clusterID, err)
 	}
 	s = statusOf(reply)
 	s.Name = region
 	r.last[region] = s
+	return s
+}
+
+// unanswered returns the last known state of a region that has not answered because of err. The caller holds mu.
+func (r *Regions) unanswered(region string, clusterID uint64, err error) admin.RegionStatus {
+	s := r.last[region]
+	s.Name, s.Reachable, s.Healthy, s.CaughtUp, s.Writable, s.LeaseLeft = region, false, false, false, false, 0
+	s.IndexBuilds, s.LogHolds = nil, nil
+	s.Health, s.Problems = "does not answer: "+outage.Reason(err), health.Kinds{health.Unreachable}
+	if s.SilentSince = r.now[region].SilentSince; s.SilentSince.IsZero() {
+		s.SilentSince = time.Now().UTC()
+	}
+	if admin.ReasonOf(err).GetCode() == admin.ReasonJoining {
+		s.Standing, s.SilentSince, s.Health = admin.StandingJoining, time.Time{}, status.Convert(err).Message()
+		s.Problems = health.OfJoining(s.Health)
+	}
+	if clusterID == 0 {
+		s.SilentSince = time.Time{}
+		s.Health = "unknown, because the sidecar of region " + r.cfg.Region + " does not take part in the cluster: see its HEALTH"
+	}
 	return s
 }
 
@@ -150,9 +166,8 @@ var errSilent = errors.New("the region does not answer")
 
 // AskEach is Ask for several regions at once.
 func (r *Regions) AskEach(ctx context.Context, regions []string, clusterID uint64) fanout.Answers[admin.RegionStatus] {
-	return fanout.Ask(ctx, regions, AnswerWithin, func(ctx context.Context, region string) (admin.RegionStatus, error) {
-		reply, err := r.ask(ctx, region, clusterID)
-		s := r.note(region, clusterID, reply, err)
+	return fanout.Ask(ctx, regions, fanout.OwnLimit, func(ctx context.Context, region string) (admin.RegionStatus, error) {
+		s := r.Ask(ctx, region, clusterID)
 		if !s.Reachable {
 			return s, errSilent
 		}
@@ -185,7 +200,7 @@ func askAll(ctx context.Context, region string, clusterID uint64, shards []*Regi
 		case err == nil && state == nil:
 			states[i] = r.note(region, clusterID, nil, status.Errorf(codes.NotFound, "no shard %q", r.shard))
 		default:
-			states[i] = r.note(region, clusterID, state, err)
+			states[i] = r.noteUnlessAbandoned(ctx, region, clusterID, state, err)
 		}
 		if !states[i].Reachable {
 			silent = errSilent

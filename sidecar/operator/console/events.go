@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
 )
 
 // eventsMax bounds Events. The oldest one goes.
@@ -15,27 +16,43 @@ type event struct {
 	Text string    `json:"text"`
 }
 
-// Events are the latest changes of leader, and of the regions that answer, since the sidecar started. The zero value has none.
+// Events are the latest changes of leader, of the regions that answer, and of their databases' service, since the
+// sidecar started. The zero value has none.
 type Events struct {
-	mu     sync.Mutex
-	leader string
-	silent map[string]bool
-	latest []event
+	mu      sync.Mutex
+	leader  string
+	regions map[string]outages
+	latest  []event
 }
+
+// outages is what the events have told of a region.
+type outages struct{ silent, outOfService bool }
 
 // Observe notes how a status differs from the one before.
 func (e *Events) Observe(v admin.ClusterStatus, now time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	add := func(text string) { e.latest = append(e.latest, event{now, text}) }
-	silent := map[string]bool{}
+	regions := map[string]outages{}
 	for _, r := range v.Regions {
-		switch silent[r.Name] = !r.SilentSince.IsZero(); {
-		case silent[r.Name] && !e.silent[r.Name]:
-			add(r.Name + " does not answer")
-		case !silent[r.Name] && e.silent[r.Name]:
+		was := e.regions[r.Name]
+		is := outages{silent: !r.SilentSince.IsZero(), outOfService: was.outOfService}
+		if r.Reachable {
+			is.outOfService = r.HasDatabase() && r.Problems.Has(health.OutOfService)
+		}
+		switch {
+		case is.silent && !was.silent:
+			e.latest = append(e.latest, event{r.SilentSince, r.Name + " does not answer"})
+		case !is.silent && was.silent:
 			add(r.Name + " answers")
 		}
+		switch {
+		case is.outOfService && !was.outOfService:
+			add("the database of " + r.Name + " is out of service")
+		case !is.outOfService && was.outOfService:
+			add("the database of " + r.Name + " is back")
+		}
+		regions[r.Name] = is
 	}
 	switch v.Leader {
 	case e.leader:
@@ -44,7 +61,7 @@ func (e *Events) Observe(v admin.ClusterStatus, now time.Time) {
 	default:
 		add(v.Leader + " leads")
 	}
-	e.leader, e.silent, e.latest = v.Leader, silent, e.latest[max(0, len(e.latest)-eventsMax):]
+	e.leader, e.regions, e.latest = v.Leader, regions, e.latest[max(0, len(e.latest)-eventsMax):]
 }
 
 // list returns the events, the newest last. e may be nil.
