@@ -63,7 +63,7 @@ var causeTexts = [causes]struct{ name, description string }{
 	OwnSize:       {"own_size", "PostgreSQL sent this transaction's changes to the sidecar"},
 	EarlierCommit: {"earlier_commit", "an earlier commit had to be confirmed first"},
 	Quorum:        {"quorum", "a quorum of the regions did not have it on disk yet"},
-	Network:       {"network", "the network to a region was slow, or that region's sidecar did not run"},
+	Network:       {"network", "it was on its way to a region, or the answer on its way back"},
 	Disk:          {"disk", "a region flushed its log to its disk"},
 	Sequences:     {"sequences", "sequences were read, or their marks were sent to a quorum"},
 	WALSearch:     {"wal_search", "the WAL was searched for changes of roles, and for sequences of further databases"},
