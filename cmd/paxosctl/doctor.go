@@ -87,7 +87,10 @@ func examine(cmd *cobra.Command, a *addressing, schema bool, within time.Duratio
 	var state admin.ClusterStatus
 	var stateErr error
 	var asking sync.WaitGroup
-	asking.Go(func() { state, stateErr = a.view(cmd, all) })
+	asking.Go(func() {
+		state, stateErr = a.view(cmd, all)
+		a.completeLeaderless(cmd, admin.MainShard, &state)
+	})
 	reports, err := reportsOf(cmd.Context(), endpoints, within)
 	asking.Wait()
 	if err := cmp.Or(stateErr, err); err != nil {
@@ -160,6 +163,8 @@ func fixFrom(cmd *cobra.Command, e endpoint, fix, region string) string {
 // systemd unit.
 func inSandbox(fix, dir, region string) string {
 	switch {
+	case fix == diagnosis.CheckNetwork:
+		return fmt.Sprintf("paxosctl dev heal %s --dir %s", region, dir)
 	case strings.HasPrefix(fix, "systemctl status"):
 		return fmt.Sprintf("paxosctl dev status --dir %s; paxosctl dev start %s --dir %[1]s", dir, region)
 	case strings.HasPrefix(fix, "journalctl -u quorate"):

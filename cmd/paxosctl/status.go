@@ -63,7 +63,7 @@ func (a *addressing) viewOf(cmd *cobra.Command, shard string, enough func([]stat
 			v.DurabilityRegions, v.Phase1, v.Phase2, v.Voters = s.DurabilityRegions, s.Phase1, s.Phase2, s.Voters
 		}
 		if alone {
-			v.Regions = s.Regions
+			v.Region, v.Regions = s.Region, s.Regions
 			continue
 		}
 		r := s.Own()
@@ -77,15 +77,15 @@ func (a *addressing) viewOf(cmd *cobra.Command, shard string, enough func([]stat
 	return v, nil
 }
 
-// completeLags asks the leader for the lag of the regions that hear no leader, because these do not know what they lack.
-// Without its answer, their own figures stay.
-func (a *addressing) completeLags(cmd *cobra.Command, shard string, v *admin.ClusterStatus) {
-	cutOff := func(r admin.RegionStatus) bool { return r.LagSlots > 0 && r.Problems.Has(health.NoLeader) }
-	if v.Leader == "" || !slices.ContainsFunc(v.Regions, cutOff) {
+// completeLeaderless asks the leader about the regions that hear no leader, because these know neither what they lack
+// nor whether they are cut off. Without its answer, their own words stay.
+func (a *addressing) completeLeaderless(cmd *cobra.Command, shard string, v *admin.ClusterStatus) {
+	leaderless := func(r admin.RegionStatus) bool { return r.Problems.Has(health.NoLeader) }
+	if v.Leader == "" || !slices.ContainsFunc(v.Regions, leaderless) {
 		return
 	}
 	endpoints, err := a.endpoints(cmd)
-	if err != nil {
+	if err != nil || len(endpoints) == 1 { // a single sidecar has told all that it knows
 		return
 	}
 	ofLeader := func(answer statusAnswer) bool { return answer.err == nil && answer.value.Region == v.Leader }
@@ -99,8 +99,12 @@ func (a *addressing) completeLags(cmd *cobra.Command, shard string, v *admin.Clu
 		return
 	}
 	for _, seen := range answers[leader].value.Regions {
-		if i := slices.IndexFunc(v.Regions, func(r admin.RegionStatus) bool { return r.Name == seen.Name && cutOff(r) }); i >= 0 {
-			v.Regions[i].Lag = max(v.Regions[i].Lag, seen.Lag)
+		if i := slices.IndexFunc(v.Regions, func(r admin.RegionStatus) bool { return r.Name == seen.Name && leaderless(r) }); i >= 0 {
+			r := &v.Regions[i]
+			r.CutOff = !seen.Reachable && diagnosis.SaysCutOff(*r)
+			if r.LagSlots > 0 {
+				r.Lag = max(r.Lag, seen.Lag)
+			}
 		}
 	}
 }
@@ -133,7 +137,7 @@ The exit code is 0 even if a region is down or none leads; paxosctl leader tells
 		if err != nil {
 			return err
 		}
-		a.completeLags(cmd, *shard, &v)
+		a.completeLeaderless(cmd, *shard, &v)
 		if backups, _, err := a.backups(cmd); err == nil {
 			v.Backup = &backups
 		}

@@ -79,7 +79,7 @@ func TestHasLeft(t *testing.T) {
 func TestRegionReply(t *testing.T) {
 	sent := admintest.Filled()
 	want := sent
-	want.LagSlots, want.SilentSince = 0, time.Time{} // The region that asks works these out.
+	want.LagSlots, want.SilentSince, want.CutOff = 0, time.Time{}, false // The side that asks works these out.
 	// These are known of the answering region only. The advice that follows from a standing is for that region's machine.
 	want.Drained, want.Electing, want.Standing = false, false, ""
 	if got := statusOf(ReplyOf(sent, time.Second)); !reflect.DeepEqual(got, want) {

@@ -81,7 +81,7 @@ func TestRunbooks(t *testing.T) {
 	c.ctl(r4.local("leader", "transfer", "--to", "r1")...)
 	c.awaitOutput("(?m)^r1 .*leading +yes", r4.local("status")...)
 	r1.sidecar.kill()
-	c.awaitOutput(`2 of 5 regions are down \(r1 since .*; r[245] leads`, r2.local("status")...)
+	c.awaitOutput(`2 of 5 regions do not answer \(r1 since .*; r[245] leads`, r2.local("status")...)
 	repeated := c.newMachine("repeated")
 	repeated.setUp(t, "", initR1...).ends(t, "")
 	repeated.start()

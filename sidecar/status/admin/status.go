@@ -127,6 +127,7 @@ type RegionStatus struct {
 	Unapplied   string                 `json:"unapplied,omitempty"`    // the last entry that replay could not apply there, and how that was resolved; empty: none recently
 	Standing    string                 `json:"standing,omitempty"`     // a Standing constant; empty: it takes part, or is only down
 	SilentSince time.Time              `json:"silent_since,omitzero"`  // when the region whose view this is first missed its answer
+	CutOff      bool                   `json:"-"`                      // its sidecar tells paxosctl that it hears no leader, and another region does not reach it
 	IndexBuilds []IndexBuild           `json:"index_builds,omitempty"` // that it runs beside replay
 	Comparison  Comparison             `json:"comparison,omitzero"`    // of all regions, as this one last heard
 	Databases   []string               `json:"-"`                      // that it replicates, the first one first
@@ -195,6 +196,8 @@ func (r RegionStatus) FollowsLog() bool {
 // Obstacle completes a sentence that begins with a voter's name, and says why it could not lead now; empty if it could.
 func (r RegionStatus) Obstacle() string {
 	switch {
+	case r.CutOff:
+		return "is cut off"
 	case !r.Reachable:
 		return "does not answer"
 	case r.Problems.Has(health.StaleIndexes) && r.Role != RoleLeader: // a former leader stays starting for that reason

@@ -16,6 +16,7 @@ func TestStatusTravels(t *testing.T) {
 	region := &want.Regions[0]
 	region.WritableFor, region.FeedNext, region.LogLevelMax, region.Decoding = 0, 0, 0, false
 	region.Drained, region.Electing, region.StandsStill, region.LogRoom = false, false, false, 0
+	region.CutOff = false // paxosctl works this out.
 	region.IndexBuilds[0].Token = ""
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)

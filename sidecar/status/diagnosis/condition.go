@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/status/admin"
@@ -43,8 +42,8 @@ func ConditionOf(v admin.ClusterStatus) admin.Condition {
 	if text := NoSuccessor(v, leader.Name); text != "" {
 		return warning(ConditionNoSuccessor, showFindings, text)
 	}
-	if down := where(v, func(r admin.RegionStatus) bool { return !r.Reachable && !arriving(r) }); len(down) > 0 {
-		return warning(ConditionRegionsDown, showFindings, describeDown(down, len(v.Regions), "region")+"; "+leader.Name+" leads")
+	if down := where(v, absent); len(down) > 0 {
+		return warning(ConditionRegionsDown, showFindings, describeAbsent(down, len(v.Regions), "region")+"; "+leader.Name+" leads")
 	}
 	if coming := where(v, arriving); len(coming) > 0 {
 		text, next := describeArrival(coming[0])
@@ -54,7 +53,11 @@ func ConditionOf(v admin.ClusterStatus) admin.Condition {
 		if !slices.ContainsFunc(unwell, func(r admin.RegionStatus) bool { return !isOnlyBehind(r) }) {
 			return warning(ConditionAttention, showFindings, leader.Name+" leads, and replay has yet to catch up in "+names(unwell))
 		}
-		return warning(ConditionAttention, showFindings, leader.Name+" leads, and there is a problem in "+names(unwell))
+		summary := leader.Name + " leads, and there is a problem in " + names(unwell)
+		if len(unwell) == 1 && unwell[0].Problems.Has(health.OutOfService) {
+			summary += ": " + unwell[0].Health
+		}
+		return warning(ConditionAttention, showFindings, summary)
 	}
 	if starting := where(v, func(r admin.RegionStatus) bool { return r.Problems.Has(health.Starting) }); len(starting) > 0 {
 		return warning(ConditionStarting, health.FollowStatus, leader.Name+" leads, and the start is not complete in "+names(starting))
@@ -135,9 +138,16 @@ func withoutLeader(v admin.ClusterStatus) admin.Condition {
 	if len(down) == 0 { // they answer, and are starting
 		return failure(ConditionStarting, showFindings, "too few regions take part in the cluster yet, so that writes wait")
 	}
+	summary := "the majority is lost, so that writes wait: " + describeAbsent(down, v.Voters, "voting region") + ". "
+	if answering := where(v, func(r admin.RegionStatus) bool { return r.Reachable }); len(answering) == 1 && answering[0].Name == v.Region {
+		summary += v.Region + " reaches no other region and may be cut off itself, so ask the others too. "
+	}
+	summary += "Bring them back if you can: then no commit is lost. paxosctl doctor has the first step for each"
+	if slices.ContainsFunc(down, func(r admin.RegionStatus) bool { return r.CutOff }) { // a recovery must not leave out a region that runs
+		return failure(ConditionMajorityLost, showFindings, "%s", summary)
+	}
 	lost := where(v, func(r admin.RegionStatus) bool { return !r.Reachable && (r.ReplicaID != 0 || r.Standing == "") })
-	return failure(ConditionMajorityLost, "paxosctl recover plan --lost "+strings.ReplaceAll(names(lost), " ", "")+" # only if they are lost for good",
-		"the majority is lost, so that writes wait: %s. If they run, the network is cut. Bring them back if you can: then no commit is lost. paxosctl doctor has the first step for each", describeDown(down, v.Voters, "voting region"))
+	return failure(ConditionMajorityLost, "paxosctl recover plan --lost "+strings.ReplaceAll(names(lost), " ", "")+" # only if they are lost for good", "%s", summary)
 }
 
 // NoSuccessor says why no other region could take over from the leader; empty if one could, or if the leader is the
@@ -159,20 +169,6 @@ func obstacles(regions []admin.RegionStatus) string {
 		all = append(all, r.Name+" "+r.Obstacle())
 	}
 	return strings.Join(all, ", ")
-}
-
-func describeDown(down []admin.RegionStatus, of int, what string) string {
-	verb := "are"
-	if len(down) == 1 {
-		verb = "is"
-	}
-	var each []string
-	for _, r := range down {
-		if each = append(each, r.Name); !r.SilentSince.IsZero() {
-			each[len(each)-1] += " since " + r.SilentSince.UTC().Format(time.DateTime) + " UTC"
-		}
-	}
-	return fmt.Sprintf("%d of %s %s down (%s)", len(down), Counted(of, what), verb, strings.Join(each, ", "))
 }
 
 func arriving(r admin.RegionStatus) bool {

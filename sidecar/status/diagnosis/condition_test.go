@@ -40,7 +40,13 @@ func TestCondition(t *testing.T) {
 		{func(r regions) { r[0].Problems = health.Kinds{health.WriterSlowed, "of_a_newer_version"} }, ConditionAttention, "a problem in r1", "paxosctl doctor", 1},
 		{func(r regions) { r[1].Problems = health.Kinds{health.ReplayLag} }, ConditionAttention, "yet to catch up in r2", "paxosctl doctor", 1},
 		{func(r regions) { r[1].Health = "ok, but" }, ConditionAttention, "a problem in r2", "paxosctl doctor", 1},
-		{func(r regions) { r[2].Reachable, r[2].SilentSince = false, time.Unix(60, 0) }, ConditionRegionsDown, "1 of 3 regions is down (r3 since 1970-01-01 00:01:00 UTC)", "paxosctl doctor", 0},
+		{func(r regions) { r[2].Reachable, r[2].SilentSince = false, time.Unix(60, 0) }, ConditionRegionsDown, "1 of 3 regions does not answer (r3 since 1970-01-01 00:01:00 UTC): it is stopped, or the network is cut; r1 leads", "paxosctl doctor", 0},
+		{func(r regions) { r[2].Reachable, r[2].CutOff = false, true }, ConditionRegionsDown, "1 of 3 regions is cut off (r3)", "paxosctl doctor", 0},
+		{func(r regions) { r[2].Leader, r[2].CutOff = "", true }, ConditionRegionsDown, "1 of 3 regions is cut off (r3)", "paxosctl doctor", 0},
+		{func(r regions) { r[1].Reachable, r[2].Leader, r[2].CutOff = false, "", true }, ConditionNoSuccessor, "r2 does not answer, r3 is cut off", "paxosctl doctor", -1},
+		{func(r regions) {
+			r[1].State, r[1].Health, r[1].Problems = admin.StateStopped, "PostgreSQL in r2 is not running", health.Kinds{health.OutOfService}
+		}, ConditionAttention, "a problem in r2: PostgreSQL in r2 is not running", "paxosctl doctor", 1},
 		{func(r regions) { r[2].Reachable, r[2].Standing, r[2].Health = false, admin.StandingJoining, "43 %" }, ConditionJoining, "r3 is joining: 43 %", "paxosctl status --watch", 0},
 		{func(r regions) { r[2].Reachable, r[2].Standing = false, admin.StandingInvited }, ConditionJoining, "r3 is invited", "quorate join", 0},
 		{func(r regions) { r[1].Unfit, r[2].State = "behind", admin.StateSeeding }, ConditionNoSuccessor, "r2 is far behind in transaction ids, r3 is seeding", "paxosctl doctor", 0},
@@ -65,7 +71,8 @@ func TestCondition(t *testing.T) {
 		}, ConditionElecting, "r2 was elected", "paxosctl status --watch", -2},
 		{func(r regions) { r[0].Reachable = false }, ConditionElecting, "an election", "paxosctl status --watch", -2},
 		{func(r regions) { r[0].Reachable, r[1].Unfit, r[2].Unfit = false, "behind", "behind" }, ConditionNoneCanLead, "r1 does not answer, r2 is far behind", "paxosctl doctor", -2},
-		{alone(""), ConditionMajorityLost, "2 of 3 voting regions are down (r1, r2)", "paxosctl recover plan --lost r1,r2 ", -2},
+		{alone(""), ConditionMajorityLost, "2 of 3 voting regions do not answer (r1, r2): they are stopped, or the network is cut", "paxosctl recover plan --lost r1,r2 ", -2},
+		{func(r regions) { alone("")(r); r[1].CutOff = true }, ConditionMajorityLost, "is cut off (r2)", "paxosctl doctor", -2},
 		{func(r regions) { r[0].LeaseLeft, r[1].Reachable, r[2].Reachable = 0, false, false }, ConditionMajorityLost, "(r2, r3)", "paxosctl recover plan --lost r2,r3 ", -1},
 		{alone(admin.StandingStale), admin.StandingStale, "may be alive", "paxosctl status", -2},
 		{alone(admin.StandingRefused), admin.StandingRefused, "r3 was replaced or removed", "paxosctl cluster show", -2},
@@ -92,6 +99,24 @@ func TestConditionOfRegionsThatDiffer(t *testing.T) {
 	}
 	if found := Findings(nil, QuorumOf(three(differ), nil)); len(found) != 0 {
 		t.Errorf("doctor finds %v", found)
+	}
+}
+
+func TestLoneRegionDoubtsItself(t *testing.T) {
+	v := three(func(r regions) { r[0].Reachable, r[1].Reachable = false, false })
+	v.Region = "r3"
+	if got := ConditionOf(v).Summary; !strings.Contains(got, "r3 reaches no other region and may be cut off itself") {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestFindingOfARegionThatIsCutOff(t *testing.T) {
+	report := &diagnosispb.Report{Region: "r3", Examined: true, Findings: []*diagnosispb.Finding{
+		{Severity: SeverityError, Region: "r3", Code: string(health.NoLeader), Problem: "no leader known", Fix: health.ShowLog},
+	}}
+	found := Findings([]*diagnosispb.Report{report}, QuorumOf(three(func(r regions) { r[2].Leader, r[2].CutOff = "", true }), nil))
+	if !strings.HasPrefix(found[0].GetProblem(), "the region is cut off") || found[0].GetFix() != CheckNetwork {
+		t.Errorf("got %v", found)
 	}
 }
 

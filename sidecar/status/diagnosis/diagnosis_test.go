@@ -1,6 +1,7 @@
 package diagnosis
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -151,6 +152,9 @@ func TestUnexamined(t *testing.T) {
 		}
 	}
 	if r := Unexamined("r2", errors.New("no address")); !strings.HasSuffix(r.GetFindings()[0].GetProblem(), "does not answer: no address") {
+		t.Errorf("got %v", r)
+	}
+	if r := Unexamined("r2", context.DeadlineExceeded); !strings.HasSuffix(r.GetFindings()[0].GetProblem(), "timed out; it is stopped, or the network is cut") {
 		t.Errorf("got %v", r)
 	}
 	for reason, fix := range map[string]string{

@@ -49,12 +49,20 @@ func fixOfConsequence(consequence *diagnosispb.Finding, all []*diagnosispb.Findi
 }
 
 // findingsOf returns those of a report that need action. A region that does not answer because it is on its way in has not failed.
+// One that is cut off does not know why it hears no leader, so its finding gets that cause.
 func findingsOf(report *diagnosispb.Report, v admin.ClusterStatus) []*diagnosispb.Finding {
-	for _, r := range v.Regions {
-		if r.Name == report.GetRegion() && !report.GetExamined() && arriving(r) {
+	findings := slices.DeleteFunc(slices.Clone(report.GetFindings()), func(f *diagnosispb.Finding) bool { return !health.Kind(f.GetCode()).NeedsAction() })
+	for _, r := range where(v, func(r admin.RegionStatus) bool { return r.Name == report.GetRegion() }) {
+		if !report.GetExamined() && arriving(r) {
 			text, next := describeArrival(r)
 			return []*diagnosispb.Finding{{Severity: SeverityWarning, Region: r.Name, Check: ConditionJoining, Problem: text, Fix: next}}
 		}
+		for i, f := range findings {
+			if r.CutOff && f.GetCode() == string(health.NoLeader) {
+				findings[i] = &diagnosispb.Finding{Severity: f.GetSeverity(), Region: r.Name, Check: f.GetCheck(), Code: f.GetCode(),
+					Problem: "the region is cut off: its sidecar runs, but does not reach a majority", Fix: CheckNetwork}
+			}
+		}
 	}
-	return slices.DeleteFunc(slices.Clone(report.GetFindings()), func(f *diagnosispb.Finding) bool { return !health.Kind(f.GetCode()).NeedsAction() })
+	return findings
 }

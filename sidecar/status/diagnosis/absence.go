@@ -1,0 +1,51 @@
+package diagnosis
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
+	"quorate/sidecar/status/outage"
+)
+
+// CheckNetwork is the fix for a region that is cut off.
+const CheckNetwork = health.ShowLog + " # then check the network and the firewalls between this region's listen.peer and the other regions"
+
+// SaysCutOff reports whether the status that a region gives of itself fits a cut network. The region is cut off if
+// another one does not reach it either. A region that is starting, or has left the cluster, knows no leader for that reason.
+func SaysCutOff(own admin.RegionStatus) bool {
+	return own.Reachable && own.Problems.Has(health.NoLeader) && own.State != admin.StateStarting && own.Standing == ""
+}
+
+// absent reports whether the other regions miss a region that should take part.
+func absent(r admin.RegionStatus) bool { return (!r.Reachable || r.CutOff) && !arriving(r) }
+
+// describeAbsent says which of so many regions are cut off, and which are only known to be silent.
+func describeAbsent(regions []admin.RegionStatus, of int, what string) string {
+	var cut, silent []string
+	for _, r := range regions {
+		text := r.Name
+		if !r.SilentSince.IsZero() {
+			text += " since " + r.SilentSince.UTC().Format(time.DateTime) + " UTC"
+		}
+		if r.CutOff {
+			cut = append(cut, text)
+		} else {
+			silent = append(silent, text)
+		}
+	}
+	var clauses []string
+	add := func(each []string, singular, plural string) {
+		if len(each) == 1 {
+			plural = singular
+		}
+		if len(each) > 0 {
+			clauses = append(clauses, fmt.Sprintf("%d of %s "+plural, len(each), Counted(of, what), strings.Join(each, ", ")))
+		}
+	}
+	add(cut, "is cut off (%s): its sidecar runs, but does not reach a majority", "are cut off (%s): their sidecars run, but do not reach a majority")
+	add(silent, "does not answer (%s): it is "+outage.StoppedOrCut, "do not answer (%s): they are "+outage.StoppedOrCut)
+	return strings.Join(clauses, "; ")
+}
