@@ -16,6 +16,8 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/sidecar/operator/console"
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/diagnosis"
 )
 
 func consoleCommand(a *addressing) *cobra.Command {
@@ -43,14 +45,18 @@ shows no rows. While it runs, every user of this machine can open it.`,
 		if err != nil {
 			return err
 		}
-		if _, err := a.view(cmd, first); err != nil { // says what is wrong with the address or the certificate
+		v, err := a.view(cmd, first)
+		if err != nil { // says what is wrong with the address or the certificate
 			return err
+		}
+		if len(endpoints) == 1 {
+			endpoints[0].Name = v.Region
 		}
 		listener, err := net.Listen("tcp", *listen)
 		if err != nil {
 			return fmt.Errorf("--listen: %w", err)
 		}
-		handler, disconnect := consoleProxy(cmd, endpoints, *jaeger).Handler()
+		handler, disconnect := consoleProxy(cmd, a, endpoints, *jaeger).Handler()
 		defer disconnect()
 		server := &http.Server{Handler: handler, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}
 		defer context.AfterFunc(cmd.Context(), func() { server.Close() })()
@@ -64,18 +70,21 @@ shows no rows. While it runs, every user of this machine can open it.`,
 }
 
 // consoleProxy returns a proxy whose page shows commands as they are typed here.
-func consoleProxy(cmd *cobra.Command, endpoints []endpoint, jaeger string) *console.Proxy {
+func consoleProxy(cmd *cobra.Command, a *addressing, endpoints []endpoint, jaeger string) *console.Proxy {
 	in := endpoints[0].in
 	p := &console.Proxy{
 		Credentials: endpoints[0].how,
 		Viewer:      console.Viewer{Jaeger: strings.TrimSuffix(jaeger, "/"), Sandbox: in != nil, Places: map[string]string{}},
-		Fix:         func(fix, region string) string { return fixFrom(cmd, endpoints[0], fix, region) },
+		Doctor: func(context.Context) ([]admin.FindingView, error) {
+			v, err := examine(cmd, a, false, diagnosis.ExamineWithin)
+			return v.Findings, err
+		},
 	}
 	if p.Credentials == nil {
 		p.Credentials = insecure.NewCredentials()
 	}
 	for _, e := range endpoints {
-		p.Sidecars = append(p.Sidecars, e.Admin)
+		p.Sidecars = append(p.Sidecars, console.Sidecar{Region: e.Name, Address: e.Admin})
 	}
 	p.Viewer.Program, p.Viewer.Flags, _ = strings.Cut(again(cmd, "paxosctl status"), " status")
 	if in == nil {

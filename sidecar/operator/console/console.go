@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/status"
 
 	"quorate/sidecar/consumers/archiver/archiverpb"
 	"quorate/sidecar/consumers/replicationslots/slotspb"
@@ -21,6 +20,7 @@ import (
 	"quorate/sidecar/status/diagnosis/diagnosispb"
 	"quorate/sidecar/status/fanout"
 	"quorate/sidecar/status/history"
+	"quorate/sidecar/status/outage"
 	"quorate/sidecar/status/site"
 	"quorate/tracing/recent"
 )
@@ -68,10 +68,10 @@ func (c *Console) Handler() http.Handler {
 	files, _ := fs.Sub(assets, "assets") // fails only for an invalid name
 	mux := http.NewServeMux()
 	mux.Handle("GET "+Path, http.StripPrefix(Path, http.FileServerFS(files)))
-	mux.Handle("GET "+Path+"api/state", shared(200*time.Millisecond, c.state))
+	mux.Handle("GET "+Path+"api/state", c.stateHandler())
 	mux.Handle("GET "+Path+"api/round-trips", shared(3*time.Second, c.roundTrips))
 	mux.Handle("GET "+Path+"api/links", shared(time.Second, c.links))
-	mux.Handle("GET "+Path+"api/doctor", shared(2*time.Second, c.doctor))
+	mux.Handle("GET "+Path+"api/doctor", shared(findingsMaxAge, c.doctor))
 	mux.Handle("GET "+Path+"api/services", shared(time.Second, c.services))
 	mux.Handle("GET "+Path+"api/capacity", shared(5*time.Second, c.capacity))
 	mux.HandleFunc("GET "+Path+"api/commit", c.serveCommit)
@@ -83,15 +83,23 @@ func (c *Console) Handler() http.Handler {
 	return guard(mux)
 }
 
-// shared serves what load returns. One load runs at a time, and its result answers all
-// requests that arrive within maxAge of its end.
+// shared serves what load returns, as cached does.
 func shared[T any](maxAge time.Duration, load func(context.Context) (T, error)) http.HandlerFunc {
+	get := cached(maxAge, load)
+	return func(w http.ResponseWriter, r *http.Request) {
+		v, err := get(r.Context())
+		reply(w, v, err)
+	}
+}
+
+// cached wraps load. One load runs at a time, and its result answers all calls that begin within maxAge of its end.
+func cached[T any](maxAge time.Duration, load func(context.Context) (T, error)) func(context.Context) (T, error) {
 	var (
 		token    = make(chan struct{}, 1) // guards the others
 		loadedAt time.Time
 		value    T
 	)
-	get := func(ctx context.Context) (none T, err error) {
+	return func(ctx context.Context) (none T, err error) {
 		select {
 		case token <- struct{}{}:
 		case <-ctx.Done():
@@ -110,15 +118,11 @@ func shared[T any](maxAge time.Duration, load func(context.Context) (T, error)) 
 		}
 		return value, nil
 	}
-	return func(w http.ResponseWriter, r *http.Request) {
-		v, err := get(r.Context())
-		reply(w, v, err)
-	}
 }
 
 func reply(w http.ResponseWriter, v any, err error) {
 	if err != nil {
-		http.Error(w, status.Convert(err).Message(), http.StatusServiceUnavailable)
+		http.Error(w, outage.Reason(err), http.StatusServiceUnavailable)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")

@@ -97,7 +97,7 @@ func TestProxy(t *testing.T) {
 		}
 		return k
 	}
-	sidecar := func(region string, console http.Handler) string {
+	sidecar := func(region string, console http.Handler) Sidecar {
 		s, err := adminserver.New(adminserver.Config{Address: "127.0.0.1:0", Keeper: keeper(region, credentials.Identity{Region: region}), Console: console,
 			Backend: &admintest.Region{}, Gatherer: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler)})
 		if err = errors.Join(err, s.Listen()); err != nil {
@@ -106,13 +106,13 @@ func TestProxy(t *testing.T) {
 		ended := make(chan error)
 		go func() { ended <- s.Run(t.Context()) }()
 		t.Cleanup(func() { <-ended })
-		return s.Addr().String()
+		return Sidecar{region, s.Addr().String()}
 	}
 	closed, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	sidecars := []string{closed.Addr().String(), sidecar("old", nil), sidecar("r1", consoleIn("r1", "r1")), sidecar("r2", consoleIn("r2", "r2 r3"))}
+	sidecars := []Sidecar{{"r3", closed.Addr().String()}, sidecar("old", nil), sidecar("r1", consoleIn("r1", "r1")), sidecar("r2", consoleIn("r2", "r2 r3"))}
 	closed.Close()
 	proxy := func(role credentials.Role) http.Handler {
 		p := &Proxy{Sidecars: sidecars, Credentials: keeper(string(role), credentials.Identity{Role: role}).ClientTransport(credentials.AnyRegion, false)}
@@ -122,9 +122,9 @@ func TestProxy(t *testing.T) {
 	}
 
 	h := proxy(credentials.RoleRead)
-	for _, source := range []string{"r1", "r2", "r2"} { // r1 is cut off
-		if code, body := request(h, "GET", "http://localhost/console/api/state"); code != 200 || !strings.Contains(body, `"source":"`+source) {
-			t.Errorf("want the view of %s: %d %s", source, code, body)
+	for range 2 { // r1 is cut off
+		if code, body := request(h, "GET", "http://localhost/console/api/state"); code != 200 || !strings.Contains(body, `"source":"r2"`) {
+			t.Errorf("want the view of r2: %d %s", code, body)
 		}
 	}
 	for url, want := range map[string]int{

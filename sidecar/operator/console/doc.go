@@ -2,7 +2,7 @@
 // sidecar's listen.admin. Proxy brings it to a browser that has no certificate.
 //
 //	GET /console/                           the page, from the files in assets
-//	GET /console/api/state                  regions, shards and recent commits
+//	GET /console/api/state?cut_off=         regions, shards and recent commits
 //	GET /console/api/round-trips            between all regions
 //	GET /console/api/links                  their rates and losses
 //	GET /console/api/doctor                 the findings of paxosctl doctor
@@ -21,4 +21,5 @@
 //   - It costs nothing while no page is open. Pages that are open share their answers.
 //   - A region that does not answer, or runs a version without a console, delays an
 //     answer by a bounded time, and its figures are missing instead of zero.
+//   - Proxy shows the view of a region that is cut off only if no sidecar of a majority answers it.
 package console

@@ -2,11 +2,16 @@ package console
 
 import (
 	"context"
+	"time"
 
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/diagnosis"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
+	"quorate/sidecar/status/outage"
 )
+
+// findingsMaxAge is how long findings are shared. The page waits longer before it asks for newer ones.
+const findingsMaxAge = 2 * time.Second
 
 func (c *Console) doctor(ctx context.Context) ([]admin.FindingView, error) {
 	ctx, cancel := context.WithTimeout(ctx, diagnosis.AllReportsWithin(diagnosis.ExamineWithin)+activityWithin)
@@ -22,7 +27,8 @@ func (c *Console) doctor(ctx context.Context) ([]admin.FindingView, error) {
 	reports := examined.GetReports()
 	findings := []admin.FindingView{}
 	for _, f := range diagnosis.Findings(reports, diagnosis.QuorumOf(status, reports)) {
-		findings = append(findings, admin.FindingView{Severity: f.GetSeverity(), Region: f.GetRegion(), Check: f.GetCheck(), Problem: f.GetProblem(), Fix: f.GetFix()})
+		findings = append(findings, admin.FindingView{Severity: f.GetSeverity(), Region: f.GetRegion(), Check: f.GetCheck(), Code: f.GetCode(),
+			Problem: outage.Plain(f.GetProblem()), Fix: f.GetFix()})
 	}
 	return findings, nil
 }

@@ -2,7 +2,6 @@ package console
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -20,9 +19,7 @@ import (
 )
 
 const (
-	// A sidecar that hangs must not keep the page from showing who leads instead.
-	stateWithin    = 1500 * time.Millisecond
-	otherWithin    = 10 * time.Second
+	answerWithin   = 10 * time.Second
 	answerBytesMax = 16 << 20
 )
 
@@ -37,14 +34,23 @@ type Viewer struct {
 
 func (v Viewer) ServeHTTP(w http.ResponseWriter, _ *http.Request) { reply(w, v, nil) }
 
-// Proxy serves the console of the first sidecar that answers, and nothing else of it.
+// Sidecar is one that a Proxy may ask.
+type Sidecar struct {
+	Region  string
+	Address string // its listen.admin
+}
+
+// Proxy serves the console of a sidecar that answers, and nothing else of it. serveState chooses the sidecar.
 type Proxy struct {
-	Sidecars    []string                         // listen.admin of each
+	Sidecars    []Sidecar
 	Credentials credentials.TransportCredentials // as for gRPC, which shares the port
 	Viewer      Viewer
-	Fix         func(fix, region string) string // adapts a finding's fix to the operator's side
+	// Doctor returns the findings of paxosctl doctor. It reaches regions that one sidecar may not, and knows how the
+	// operator types a fix. Its calls do not overlap.
+	Doctor func(context.Context) ([]admin.FindingView, error)
 
-	current atomic.Int64 // index of the sidecar to ask first
+	current atomic.Int64             // index of the sidecar to ask first
+	missing atomic.Pointer[[]string] // the regions that did not answer in the last state
 }
 
 // Handler returns the handler, and a function that closes its connections.
@@ -58,12 +64,14 @@ func (p *Proxy) Handler() (http.Handler, func()) {
 	mux := http.NewServeMux()
 	mux.Handle("GET /{$}", http.RedirectHandler(Path, http.StatusFound))
 	mux.Handle("GET "+Path+"api/viewer", p.Viewer)
+	mux.Handle("GET "+Path+"api/doctor", shared(findingsMaxAge, p.Doctor))
+	mux.HandleFunc("GET "+Path+"api/state", func(w http.ResponseWriter, r *http.Request) { p.serveState(w, r, transport) })
 	mux.HandleFunc("GET "+Path, func(w http.ResponseWriter, r *http.Request) { p.forward(w, r, transport) })
 	return guard(mux), transport.CloseIdleConnections
 }
 
 func (p *Proxy) dial(ctx context.Context, network, address string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, otherWithin)
+	ctx, cancel := context.WithTimeout(ctx, answerWithin)
 	defer cancel()
 	raw, err := new(net.Dialer).DialContext(ctx, network, address)
 	if err != nil {
@@ -72,7 +80,7 @@ func (p *Proxy) dial(ctx context.Context, network, address string) (net.Conn, er
 	conn, _, err := p.Credentials.ClientHandshake(ctx, address, raw)
 	if err != nil {
 		raw.Close()
-		return nil, err
+		return nil, fmt.Errorf("authentication handshake failed: %w", err)
 	}
 	return struct{ net.Conn }{conn}, nil // net/http would look for TLS, and negotiate again
 }
@@ -82,80 +90,61 @@ func (p *Proxy) forward(w http.ResponseWriter, r *http.Request, transport http.R
 		http.NotFound(w, r)
 		return
 	}
-	var failures []error
-	first := int(p.current.Load())
-	for n := range p.Sidecars {
-		i := (first + n) % len(p.Sidecars)
-		response, body, err := fetch(r, transport, p.Sidecars[i])
+	var failures []failure
+	order := p.order()
+	for _, i := range order {
+		a, err := fetch(r.Context(), transport, p.Sidecars[i], url.URL{Path: r.URL.Path, RawQuery: r.URL.RawQuery}, answerWithin)
 		if err != nil {
-			failures = append(failures, fmt.Errorf("%s: %w", p.Sidecars[i], err))
+			failures = append(failures, failureOf(p.Sidecars[i], err))
 			continue
 		}
-		if r.URL.Path == Path+"api/state" && cutOff(body) {
-			i = (i + 1) % len(p.Sidecars) // the next request gets another region's view
-		}
-		p.current.CompareAndSwap(int64(first), int64(i))
-		var findings []admin.FindingView
-		if r.URL.Path == Path+"api/doctor" && json.Unmarshal(body, &findings) == nil {
-			for i, f := range findings {
-				findings[i].Fix = p.Fix(f.Fix, f.Region)
-			}
-			reply(w, findings, nil)
-			return
-		}
-		w.Header().Set("Content-Type", response.Header.Get("Content-Type"))
-		w.WriteHeader(response.StatusCode)
-		_, _ = w.Write(body) // an error means that the client has gone
+		p.current.CompareAndSwap(int64(order[0]), int64(i))
+		a.write(w)
 		return
 	}
-	http.Error(w, "no sidecar serves the console: "+errors.Join(failures...).Error(), http.StatusBadGateway)
+	serveUnanswered(w, r, failures)
 }
 
-// cutOff reports whether a state is that of a region which reaches no majority. Gateways do not count.
-func cutOff(body []byte) bool {
-	var seen struct {
-		Regions []struct {
-			Kind      string
-			Reachable bool
-		}
+// order returns the indexes of all sidecars, the current one first.
+func (p *Proxy) order() []int {
+	first, order := int(p.current.Load()), make([]int, len(p.Sidecars))
+	for n := range order {
+		order[n] = (first + n) % len(order)
 	}
-	if json.Unmarshal(body, &seen) != nil {
-		return false
-	}
-	reached, all := 0, 0
-	for _, r := range seen.Regions {
-		if r.Kind == admin.RoleGateway {
-			continue
-		}
-		if all++; r.Reachable {
-			reached++
-		}
-	}
-	return 2*reached <= all
+	return order
 }
 
-// fetch asks one sidecar for what the browser asked for. None of the browser's headers is passed on.
-func fetch(r *http.Request, transport http.RoundTripper, address string) (*http.Response, []byte, error) {
-	within := otherWithin
-	if r.URL.Path == Path+"api/state" {
-		within = stateWithin
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), within)
+// answer is what a sidecar has answered to a request.
+type answer struct {
+	status      int
+	contentType string
+	body        []byte
+}
+
+func (a answer) write(w http.ResponseWriter) {
+	w.Header().Set("Content-Type", a.contentType)
+	w.WriteHeader(a.status)
+	_, _ = w.Write(a.body) // an error means that the client has gone
+}
+
+// fetch asks one sidecar for the path and the query of target. None of the browser's headers is passed on.
+func fetch(ctx context.Context, transport http.RoundTripper, sidecar Sidecar, target url.URL, within time.Duration) (answer, error) {
+	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
-	target := url.URL{Scheme: "http", Host: address, Path: r.URL.Path, RawQuery: r.URL.RawQuery}
+	target.Scheme, target.Host = "http", sidecar.Address
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, target.String(), nil)
 	if err != nil {
-		return nil, nil, err
+		return answer{}, err
 	}
 	request.Host = "localhost"
 	response, err := transport.RoundTrip(request)
 	if err != nil {
-		return nil, nil, err
+		return answer{}, err
 	}
 	defer response.Body.Close()
 	if response.StatusCode == http.StatusNotFound && response.Header.Get("Content-Security-Policy") == "" {
-		return nil, nil, errors.New("its version has no console: upgrade it")
+		return answer{}, errors.New("its version has no console: upgrade it")
 	}
 	body, err := io.ReadAll(io.LimitReader(response.Body, answerBytesMax))
-	return response, body, err
+	return answer{response.StatusCode, response.Header.Get("Content-Type"), body}, err
 }

@@ -6,11 +6,11 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc/status"
-
 	"quorate/sidecar/consumers/archiver/archiverpb"
 	"quorate/sidecar/consumers/replicationslots/slotspb"
+	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/history"
+	"quorate/sidecar/status/outage"
 )
 
 const (
@@ -20,11 +20,11 @@ const (
 
 // services is what runs beside replication, and what operators have done.
 type services struct {
-	Backups      json.RawMessage `json:"backups"` // admin.BackupView; null: off, or not known
-	BackupsError string          `json:"backups_error"`
-	Slots        []slot          `json:"slots"`
-	SlotsError   string          `json:"slots_error"`
-	History      []history.Act   `json:"history"` // the newest last; null: not known
+	Backups      *admin.BackupView `json:"backups"` // null: off, or not known
+	BackupsError string            `json:"backups_error"`
+	Slots        []slot            `json:"slots"`
+	SlotsError   string            `json:"slots_error"`
+	History      []history.Act     `json:"history"` // the newest last; null: not known
 }
 
 type slot struct {
@@ -46,15 +46,14 @@ func (c *Console) services(ctx context.Context) (services, error) {
 	}
 	var asking sync.WaitGroup
 	asking.Go(func() {
-		if reply, err := c.cfg.Backups(ctx, &archiverpb.StatusRequest{}); err != nil {
-			s.BackupsError = status.Convert(err).Message()
-		} else if len(reply.GetView()) > 0 {
-			s.Backups = reply.GetView()
+		var err error
+		if s.Backups, err = c.backups(ctx); err != nil {
+			s.BackupsError = outage.Reason(err)
 		}
 	})
 	listed, err := c.cfg.Slots(ctx, &slotspb.ListRequest{})
 	if err != nil {
-		s.SlotsError = status.Convert(err).Message()
+		s.SlotsError = outage.Reason(err)
 	}
 	for _, l := range listed.GetSlots() {
 		one := slot{Name: l.GetName(), Role: l.GetGrant().GetRole(), Shard: l.GetGrant().GetShard(),
@@ -66,4 +65,20 @@ func (c *Console) services(ctx context.Context) (services, error) {
 	}
 	asking.Wait()
 	return s, nil
+}
+
+// backups returns nil if they are off.
+func (c *Console) backups(ctx context.Context) (*admin.BackupView, error) {
+	reply, err := c.cfg.Backups(ctx, &archiverpb.StatusRequest{})
+	if err != nil || len(reply.GetView()) == 0 {
+		return nil, err
+	}
+	var view admin.BackupView
+	if err := json.Unmarshal(reply.GetView(), &view); err != nil {
+		return nil, err
+	}
+	for i, p := range view.Problems {
+		view.Problems[i].Problem = outage.Plain(p.Problem)
+	}
+	return &view, nil
 }

@@ -2,6 +2,8 @@ package console
 
 import (
 	"context"
+	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -11,21 +13,27 @@ import (
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/admin/adminpb"
 	"quorate/sidecar/status/diagnosis"
+	"quorate/sidecar/status/outage"
 )
 
 // activityWithin is how long a region may take to report its commits: as long as for its status.
 const activityWithin = 700 * time.Millisecond
 
+// cutOffParameter names a region whose sidecar has told the proxy that it hears no leader. It may be repeated.
+const cutOffParameter = "cut_off"
+
 // state is what the page shows live.
 type state struct {
 	admin.ClusterStatus
-	Source   string   `json:"source"`   // the region that answers
-	MayFail  int      `json:"may_fail"` // regions, before writes stop; negative: too many have
-	Unwell   []string `json:"unwell"`   // the regions that need attention
-	Shards   []shard  `json:"shards"`
-	Activity activity `json:"activity"`
-	Feed     *feed    `json:"feed"` // nil: not enabled
-	Events   []event  `json:"events"`
+	Source    string   `json:"source"`     // the region that answers
+	MayFail   int      `json:"may_fail"`   // regions, before writes stop; negative: too many have
+	Unwell    []string `json:"unwell"`     // the regions that need attention
+	CutOff    []string `json:"cut_off"`    // those of them whose sidecars say so
+	CouldLead []string `json:"could_lead"` // the regions that lead, or could now
+	Shards    []shard  `json:"shards"`
+	Activity  activity `json:"activity"`
+	Feed      *feed    `json:"feed"` // nil: not enabled
+	Events    []event  `json:"events"`
 }
 
 type shard struct {
@@ -45,6 +53,35 @@ type feed struct {
 	Chosen    uint64 `json:"chosen"`
 }
 
+// stateHandler serves the state. Requests share what the regions have answered, and each is judged by itself.
+func (c *Console) stateHandler() http.HandlerFunc {
+	get := cached(200*time.Millisecond, c.state)
+	return func(w http.ResponseWriter, r *http.Request) {
+		s, err := get(r.Context())
+		reply(w, s.judged(r.URL.Query()[cutOffParameter]), err)
+	}
+}
+
+// judged returns the state with what follows from the status of its regions, and in plain words.
+func (s state) judged(sayCutOff []string) state {
+	s.Regions, s.Unwell, s.CutOff, s.CouldLead = slices.Clone(s.Regions), []string{}, []string{}, []string{}
+	for i := range s.Regions {
+		r := &s.Regions[i]
+		r.Health, r.Comparison.Note = outage.Plain(r.Health), outage.Plain(r.Comparison.Note)
+		if r.CutOff = !r.Reachable && slices.Contains(sayCutOff, r.Name); r.CutOff {
+			s.CutOff = append(s.CutOff, r.Name)
+		}
+		if diagnosis.NeedsAttention(*r) {
+			s.Unwell = append(s.Unwell, r.Name)
+		}
+		if r.CouldLead() {
+			s.CouldLead = append(s.CouldLead, r.Name)
+		}
+	}
+	s.Condition, s.MayFail = diagnosis.ConditionOf(s.ClusterStatus), diagnosis.QuorumOf(s.ClusterStatus, nil).Spare()
+	return s
+}
+
 func (c *Console) state(ctx context.Context) (state, error) {
 	var activities map[string]*consolepb.ActivityReply
 	var asking sync.WaitGroup
@@ -59,14 +96,7 @@ func (c *Console) state(ctx context.Context) (state, error) {
 	if err != nil {
 		return state{}, err
 	}
-	s := state{ClusterStatus: status, Source: c.cfg.Region, MayFail: diagnosis.QuorumOf(status, nil).Spare(), Shards: []shard{}, Activity: merge(activities)}
-	s.Condition, s.Events = diagnosis.ConditionOf(status), c.cfg.Events.list()
-	s.Unwell = []string{}
-	for _, r := range status.Regions {
-		if diagnosis.NeedsAttention(r) {
-			s.Unwell = append(s.Unwell, r.Name)
-		}
-	}
+	s := state{ClusterStatus: status, Source: c.cfg.Region, Shards: []shard{}, Activity: merge(activities), Events: c.cfg.Events.list()}
 	listed, _ := c.cfg.Shards(ctx, &adminpb.ShardListRequest{}) // none before the region has joined, as its health says
 	for _, l := range listed.GetShards() {
 		one := shard{Name: l.GetName(), Schemas: l.GetSchemas(), Folded: !l.GetApart() && l.GetName() != admin.MainShard,

@@ -1,5 +1,5 @@
 // What can run out in each region, and what has happened to the regions.
-import {bytes, html, moment, muted, note, plain, plural, regionName, show, table} from './dom.js';
+import {bytes, html, moment, muted, note, plural, regionName, show, table} from './dom.js';
 
 const day = 86400; // seconds
 
@@ -21,7 +21,7 @@ export function showCapacity({state, capacity}) {
     const {server_disk, log_disk, log_bytes = 0, log_bytes_max, certificate_expires} = capacity[r.name] ?? {};
     const log = log_bytes_max ? judged(`${bytes(log_bytes)} of ${bytes(log_bytes_max)}`, 1 - log_bytes / log_bytes_max, 0.5, 0.1) : muted('–');
     return {'data-name': r.name, cells: [regionName(state, r.name), disk(server_disk), disk(log_disk), log, certificate(certificate_expires)]};
-  })), state.regions.flatMap(r => (capacity[r.name]?.unknown ?? []).map(why => note(`${r.name}: ${plain(why)}`))));
+  })), state.regions.flatMap(r => (capacity[r.name]?.unknown ?? []).map(why => note(`${r.name}: ${why}`))));
 }
 
 export function showEvents({state}) {

@@ -1,15 +1,15 @@
 // Recent commits, and the waterfall of the one that is chosen.
 import {copyable, duration, html, muted, note, paxosctl, regionName, show, svg, table} from './dom.js';
 
-export function showCommits({state, selected}) {
-  const commits = state.activity[selected.list];
+export function showCommits({state, selected, commits: {at, paused, ...lists}}) {
+  const commits = lists[selected.list], held = performance.now() - at;
   show('commits', commits.length === 0 ? note('No commit in the last minute.')
     : table(['Slot', 'Shard', 'Region', '#Latency', '#Age'], commits.map(c => ({
       cells: [
         html('button', {type: 'button', class: 'choice', 'data-commit': `${c.shard}/${c.slot}`, 'aria-pressed': `${c.shard}/${c.slot}` === selected.commit}, c.slot),
-        c.shard, regionName(state, c.region), duration(c.latency_ms), muted(`${Math.round(c.age_ms / 1000)} s`),
+        html('span', {class: 'name'}, c.shard), regionName(state, c.region), duration(c.latency_ms), muted(`${Math.round((c.age_ms + held) / 1000)} s`),
       ],
-    }))));
+    }))), paused && note('Paused while the mouse or the keyboard is on the list.'));
 }
 
 const stages = {server: 'PostgreSQL flushes and decodes', capture: 'capture', quorum: 'wait for a quorum', release: 'wait to be confirmed', network: 'network', flush: 'flush', replay: 'replay'};

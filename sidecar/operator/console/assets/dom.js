@@ -71,11 +71,6 @@ export function paxosctl(viewer, command, ...args) {
 export const colour = (state, name) => `c${state.regions.findIndex(r => r.name === name) % 7}`;
 export const regionName = (state, name) => html('span', {class: `region ${colour(state, name)}`}, name);
 
-// plain is admin.Plain, for the errors that reach the page as gRPC has worded them.
-export const plain = message => message.replace(/connection error: desc = "(?:transport: )?(.*)"/, '$1').replace(/(?:Error while dialing: )?(?:dial|read|write) tcp \S+ (?:connect|read|write): /, '')
-  .replace(/context deadline exceeded( while waiting for connections to become ready)?/, 'timed out')
-  .replace(/authentication handshake failed: (connection reset by peer|broken pipe|EOF)/, 'the connection was closed');
-
 export const moment = time => `${new Date(time).toISOString().slice(0, 19).replace('T', ' ')} UTC`;
 
 export const count = n => n.toLocaleString('en', {maximumFractionDigits: n < 10 ? 1 : 0});

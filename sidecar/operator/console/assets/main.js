@@ -2,7 +2,8 @@
 import {showCapacity, showEvents} from './capacity.js';
 import {showCommits, showWaterfall} from './commits.js';
 import {show} from './dom.js';
-import {showFindings} from './findings.js';
+import {showFindings, situation} from './findings.js';
+import {arrange} from './layout.js';
 import {historySpan, showOverview} from './overview.js';
 import {showRegions} from './regions.js';
 import {showServices} from './services.js';
@@ -10,6 +11,7 @@ import {showShards} from './shards.js';
 
 const page = {
   state: null, viewer: null, trips: {}, links: {}, doctor: null, services: null, capacity: null, waterfall: null, history: [],
+  commits: null, pointing: false,
   selected: {region: null, shard: null, commit: null, list: 'newest', filter: ''},
 };
 const byId = id => document.getElementById(id);
@@ -21,27 +23,28 @@ async function get(path) {
   return response.json();
 }
 
-function draw(commitsToo = true) {
+function draw() {
   if (!page.state) return;
   showOverview(page);
   showRegions(page);
   showCapacity(page);
   showEvents(page);
-  if (commitsToo) showCommits(page);
+  showCommits(page);
   showWaterfall(page);
   showFindings(page);
   showShards(page);
   showServices(page);
+  arrange(Boolean(page.state.condition.severity));
 }
 
-// poll calls update while the page is visible: every so many ms, and after at least soonest
-// ms if a region has changed its condition. One request is in flight at most.
+// poll calls update while the page is visible: every so many ms, and soonest ms after an answer that the
+// situation has outdated or for which update has returned true. One request is in flight at most.
 async function poll(every, soonest, update) {
-  const conditions = () => JSON.stringify(page.state?.regions.map(r => [r.reachable, r.role, r.state, r.healthy, page.state.unwell.includes(r.name)]));
   for (;;) {
-    const began = performance.now(), before = conditions();
-    await update();
-    const due = () => performance.now() - began >= (conditions() === before ? every : soonest);
+    const began = performance.now(), before = situation(page.state);
+    const urgent = await update();
+    const ended = performance.now();
+    const due = () => performance.now() - began >= every || (urgent || situation(page.state) !== before) && performance.now() - ended >= soonest;
     do await sleep(50); while (document.hidden || !due());
   }
 }
@@ -51,7 +54,7 @@ async function updateState() {
     page.viewer ??= await get('viewer');
     page.state = await get('state');
   } catch (error) {
-    show('offline', page.state ? 'Not live: what you see is out of date. ' : '', `No answer: ${error.message}. Trying again.`);
+    show('offline', page.state ? 'Not live: what you see is out of date. ' : '', `The last request has failed: ${error.message}. Trying again.`);
     show('source', 'not live');
     byId('offline').hidden = false;
     return sleep(1000);
@@ -61,7 +64,16 @@ async function updateState() {
   page.history = [...page.history.filter(sample => at - sample.at < historySpan), {at, per_second, p50_ms, p99_ms}];
   page.selected.region ??= page.state.regions.find(r => r.name !== page.state.leader)?.name;
   if (!page.selected.commit && newest.length > 0) chooseCommit(`${newest[0].shard}/${newest[0].slot}`);
-  draw(!byId('commits').matches(':has(table):hover, :has(:focus-visible)')); // rows hold still while one is being chosen
+  const paused = byId('commits').matches(':has(table)') && (page.pointing || byId('commits').matches(':has(:focus-visible)')); // rows hold still while one is being chosen
+  page.commits = paused ? {...page.commits, paused} : {...page.state.activity, at, paused};
+  draw();
+}
+
+// updateDoctor returns true while there are errors, because the cause of one may end without any change of the situation.
+async function updateDoctor() {
+  const of = situation(page.state);
+  page.doctor = await get('doctor').then(findings => ({findings, of, at: new Date()}), error => ({error: error.message}));
+  return page.doctor.findings?.some(f => f.severity === 'error') ?? true;
 }
 
 async function chooseCommit(commit) {
@@ -95,15 +107,13 @@ document.addEventListener('click', async event => {
   if (region || shard || list) draw();
 });
 
+// A finger does not count, because :hover stays where it has last touched.
+byId('commits').addEventListener('pointerenter', event => { page.pointing = event.pointerType === 'mouse'; });
+byId('commits').addEventListener('pointerleave', () => { page.pointing = false; });
+
 byId('filter').addEventListener('input', event => {
   page.selected.filter = event.target.value.trim().toLowerCase();
   draw();
-});
-
-byId('theme').addEventListener('click', () => {
-  const root = document.documentElement.dataset;
-  const dark = root.theme ? root.theme === 'dark' : matchMedia('(prefers-color-scheme: dark)').matches;
-  root.theme = dark ? 'light' : 'dark';
 });
 
 await updateState();
@@ -112,6 +122,4 @@ poll(10000, 3000, async () => { page.trips = await get('round-trips').catch(() =
 poll(5000, 3000, async () => { page.links = await get('links').catch(() => ({})); });
 poll(2000, 2000, async () => { page.services = await get('services').catch(error => ({error: error.message})); });
 poll(30000, 5000, async () => { page.capacity = await get('capacity').catch(() => ({})); });
-poll(30000, 3000, async () => {
-  page.doctor = await get('doctor').then(findings => ({findings, at: new Date()}), error => ({error: error.message}));
-});
+poll(30000, 3000, updateDoctor); // later than findingsMaxAge, or the same findings would come again

@@ -1,5 +1,5 @@
 // The header, the cluster's condition, and the four figures below it.
-import {badge, copyable, count, duration, html, moment, muted, note, plain, plural, show, svg} from './dom.js';
+import {badge, copyable, count, duration, html, moment, muted, note, plural, show, svg} from './dom.js';
 
 export const historySpan = 60000; // ms that the charts cover
 
@@ -17,6 +17,7 @@ export function showOverview({state, viewer, history}) {
     : leader.comparison?.differ ? badge('bad', 'Regions differ')
     : leaderless ? badge('bad', `${plural(leaderless, 'shard')} without a leader`)
     : unwell ? badge('warn', `${plural(unwell, 'region')} ${unwell === 1 ? 'needs' : 'need'} attention`)
+    : state.condition.severity ? badge('warn', state.condition.code === 'starting' ? 'Regions are starting' : 'The cluster needs attention')
     : badge('good', 'All regions healthy'));
   showCondition(state.condition, viewer);
   showDatabases(state.databases ?? []);
@@ -44,16 +45,15 @@ function showDatabases([first, ...further]) {
 
 function showComparison({equal_at, differ, note: more}) {
   show('comparison', note(differ && [badge('bad', 'regions differ'), ' '],
-    equal_at ? `Everything was last found equal on ${moment(equal_at)}` : differ ? 'A difference was found' : 'The regions have not been compared in full yet', more ? `; ${plain(more)}.` : '.'));
+    equal_at ? `Everything was last found equal on ${moment(equal_at)}` : differ ? 'A difference was found' : 'The regions have not been compared in full yet', more ? `; ${more}.` : '.'));
 }
 
 function showCondition({severity, summary, next}, viewer) {
   const section = document.getElementById('condition');
   section.hidden = !severity;
-  section.parentElement.classList.toggle('troubled', Boolean(severity));
   section.classList.toggle('bad', severity === 'error');
   section.classList.toggle('warn', severity !== 'error');
-  const [headline, ...details] = plain(summary).split(': ');
+  const [headline, ...details] = summary.split(': ');
   const pasteable = next.replace(/^paxosctl (recover \w+|cluster show|\w+)/, (all, command) => next.includes('# on ') ? all : `${viewer.program} ${command}${viewer.flags}`);
   show('condition', severity && [
     html('strong', {}, headline), details.length > 0 && html('p', {}, details.join(': ')), copyable('Next', pasteable),

@@ -1,11 +1,17 @@
 // The regions: as a map, as a table, their round trips, and what they are busy with.
-import {badge, colour, copyable, count, duration, html, moment, muted, note, paxosctl, plain, plural, regionName, show, showCard, svg, table} from './dom.js';
+import {badge, colour, copyable, count, duration, html, moment, muted, note, paxosctl, plural, regionName, show, showCard, svg, table} from './dom.js';
 import {writer} from './overview.js';
 
 const joining = r => r.standing === 'joining';
 const hasDatabase = r => r.kind !== 'witness' && r.kind !== 'gateway';
 const tone = (state, r) => joining(r) ? 'warn' : !r.reachable || !r.healthy ? 'bad' : state.unwell.includes(r.name) ? 'warn' : 'good';
+const cutOff = (state, r) => state.cut_off.includes(r.name);
+const outOfService = r => r.health_codes.includes('out_of_service');
 const roundTrip = (trips, a, b) => trips[a]?.[b] ?? trips[b]?.[a];
+
+// ailment says in a few words why a region does not work, and is null if it does.
+const ailment = (state, r) => joining(r) ? 'joining' : cutOff(state, r) ? 'cut off' : !r.reachable ? 'no answer'
+  : outOfService(r) ? 'out of service' : !r.healthy ? 'not healthy' : null;
 
 export function showRegions(page) {
   showMap(page);
@@ -32,11 +38,11 @@ function showMap({state, trips, viewer}) {
       svg('rect', {x: -28, y: -10, width: 56, height: 20, rx: 10}), svg('text', {y: 4}, duration(took)));
   };
   const node = ({region, x, y}) => svg('g', {
-    class: `node ${colour(state, region.name)} ${region === leader ? 'leads' : ''} ${region.reachable ? '' : 'down'}`, transform: `translate(${x} ${y})`},
+    class: `node ${colour(state, region.name)} ${region === leader ? 'leads' : ''} ${!region.reachable ? 'down' : region.healthy ? '' : 'bad'}`, transform: `translate(${x} ${y})`},
     svg('circle', {class: 'halo', r: 30}), svg('circle', {r: 23}),
     svg('text', {y: 5}, region.name.length <= 4 ? region.name : region.name.slice(0, 2)),
     svg('text', {class: 'caption', y: y < 120 ? -35 : 45}, [region.name.length > 4 && region.name, viewer.places?.[region.name],
-      region === leader && 'leader', joining(region) ? 'joining' : !region.reachable && 'down'].filter(Boolean).join(' · ')));
+      region === leader && 'leader', ailment(state, region)].filter(Boolean).join(' · ')));
   show('map', svg('svg', {class: 'map', viewBox: '0 0 480 350', role: 'img', 'aria-label': 'The regions. The tables have the same figures.'},
     svg('g', {}, placed.flatMap((a, i) => placed.slice(i + 1).map(b => edge(a, b, 'mesh')))),
     svg('g', {}, others.map(to => edge(from, to, to.region.reachable ? `link ${colour(state, leader.name)}` : 'link down'))),
@@ -52,12 +58,13 @@ function showTable({state, selected}) {
       'data-name': r.name,
       cells: [
         html('button', {type: 'button', class: 'choice', 'data-region': r.name, 'aria-pressed': r.name === selected.region}, regionName(state, r.name)),
-        joining(r) ? badge('warn', 'joining') : !r.reachable ? badge('bad', 'unreachable') : r.role === 'leader' ? badge('accent', 'leader') : r.role,
+        joining(r) ? badge('warn', 'joining') : !r.reachable ? badge('bad', cutOff(state, r) ? 'cut off' : 'unreachable') : r.role === 'leader' ? badge('accent', 'leader') : r.role,
         replays ? r.state : muted('–'),
         replays ? html('span', {title: plural(r.lag_slots, 'slot')}, duration(1000 * r.lag_seconds)) : muted('–'),
         load?.per_second ? count(load.per_second) : muted('–'),
         load?.p50_ms != null ? duration(load.p50_ms) : muted('–'),
-        html('span', {class: `health ${tone(state, r)}`}, r.silent_since && `since ${moment(r.silent_since)}: `, plain(r.health)),
+        html('span', {class: `health ${tone(state, r)}`}, r.silent_since && `since ${moment(r.silent_since)}: `,
+          cutOff(state, r) ? `its sidecar runs, but ${state.source} does not reach it` : r.health),
       ],
     };
   })));
@@ -70,12 +77,13 @@ function showActions({state, viewer, selected}) {
   const r = state.regions.find(r => r.name === selected.region);
   if (!r) return show('actions', note('Choose a region to see its commands.'));
   const replica = r.reachable && hasDatabase(r) && r.role !== 'leader';
+  const [label, command] = cutOff(state, r) ? ['Reconnect it', 'dev heal'] : r.reachable ? ['Kill it', 'dev kill'] : ['Start it', 'dev start'];
   show('actions', html('h3', {}, 'Commands for ', r.name),
-    replica && r.kind !== 'learner' && copyable('Make it the leader', paxosctl(viewer, 'leader transfer', '--to', r.name)),
+    replica && state.could_lead.includes(r.name) && copyable('Make it the leader', paxosctl(viewer, 'leader transfer', '--to', r.name)),
     r.role === 'leader' && r.reachable && copyable('Compare all regions', paxosctl(viewer, 'verify')),
-    replica && copyable(viewer.sandbox ? 'Seed it again' : 'Seed it (run there)', paxosctl(viewer.sandbox ? viewer : there, 'replay seed', '--region', r.name)),
-    viewer.sandbox && (r.reachable ? copyable('Kill it', paxosctl(viewer, 'dev kill', r.name)) : copyable('Start it', paxosctl(viewer, 'dev start', r.name))),
-    !viewer.sandbox && copyable('Find its problems', paxosctl(viewer, 'doctor')));
+    replica && !outOfService(r) && copyable(viewer.sandbox ? 'Seed it again' : 'Seed it (run there)', paxosctl(viewer.sandbox ? viewer : there, 'replay seed', '--region', r.name)),
+    viewer.sandbox && copyable(label, paxosctl(viewer, command, r.name)),
+    (!viewer.sandbox || outOfService(r)) && copyable('Find its problems', paxosctl(viewer, 'doctor')));
 }
 
 function showMatrix({state, trips}) {

@@ -1,20 +1,20 @@
 // Backups, the cluster's replication slots, and what operators have done.
-import {badge, bytes, copyable, count, duration, html, moment, muted, note, paxosctl, plain, plural, show, showCard, table} from './dom.js';
+import {badge, bytes, copyable, count, duration, html, moment, muted, note, paxosctl, plural, show, showCard, table} from './dom.js';
 
 const item = (...content) => html('p', {class: 'item'}, content);
 
 export function showServices({viewer, services}) {
   if (!services || services.error) {
-    for (const id of ['backups', 'slots', 'history']) show(id, note(services ? `Not known: ${plain(services.error)}` : 'Asking…'));
+    for (const id of ['backups', 'slots', 'history']) show(id, note(services ? `Not known: ${services.error}` : 'Asking…'));
     return;
   }
   show('backups', backups(viewer, services));
-  showCard('slots', services.slots.length > 0 || services.slots_error, services.slots_error ? note(`Not known: ${plain(services.slots_error)}`) : slots(viewer, services));
+  showCard('slots', services.slots.length > 0 || services.slots_error, services.slots_error ? note(`Not known: ${services.slots_error}`) : slots(viewer, services));
   show('history', history(viewer, services));
 }
 
 function backups(viewer, {backups: b, backups_error}) {
-  if (backups_error) return note(`Not known: ${plain(backups_error)}`);
+  if (backups_error) return note(`Not known: ${backups_error}`);
   if (!b) return item(badge('warn', 'off'), ' A mistaken DELETE cannot be taken back. ',
     viewer.sandbox ? 'A sandbox needs dev up --backup.' : 'Name a store under backup: in region.yaml.');
   const periods = b.restorable ?? [];
@@ -24,7 +24,7 @@ function backups(viewer, {backups: b, backups_error}) {
     item(`${plural(b.images, 'image')} of ${bytes(b.image_bytes)} in all. The archive is ${duration(1000 * b.lag_seconds)} behind. `,
       b.verified ? `A restore was verified on ${moment(b.verified)}.` : 'No restore was verified.'),
     b.imaging && html('div', {class: 'item'}, `Region ${b.imaging} is storing an image.`, html('progress', {'aria-label': 'An image is being stored'})),
-    (b.problems ?? []).map(p => html('div', {class: 'item'}, html('p', {}, badge('warn', 'problem'), ' ', plain(p.problem)), p.fix && copyable('', p.fix))),
+    (b.problems ?? []).map(p => html('div', {class: 'item'}, html('p', {}, badge('warn', 'problem'), ' ', p.problem), p.fix && copyable('', p.fix))),
     copyable('Take an image', paxosctl(viewer, 'backup now')),
   ];
 }

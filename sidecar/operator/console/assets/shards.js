@@ -22,7 +22,7 @@ export function showShards({state, viewer, selected}) {
 
   const s = state.shards.find(s => s.name === selected.shard);
   if (!s) return show('shard');
-  const candidates = state.regions.filter(r => r.reachable && r.kind === 'voter' && r.name !== s.leader).map(r => r.name);
+  const candidates = state.could_lead.filter(name => name !== s.leader);
   const to = [selected.region, s.preferred, ...candidates].find(name => candidates.includes(name));
   show('shard', html('h3', {}, 'Shard ', s.name),
     note(s.schemas?.length ? `Schemas: ${s.schemas.join(', ')}. ` : 'All schemas that belong to no other shard. ', s.preferred && `Prefers ${s.preferred}. `,

@@ -1,0 +1,112 @@
+package console
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/diagnosis"
+	"quorate/sidecar/status/fanout"
+)
+
+const (
+	// stateWithin is short, because a sidecar that hangs must not keep the page from showing who leads instead.
+	stateWithin = 1500 * time.Millisecond
+	// ownStatusWithin is for the status that a sidecar gives of itself, for which it asks no other one.
+	ownStatusWithin = 500 * time.Millisecond
+)
+
+// viewpoint is the state of the cluster as one sidecar sees it.
+type viewpoint struct {
+	answer
+	sidecar  int      // its index in Proxy.Sidecars
+	source   string   // its region
+	missing  []string // the regions that it does not reach
+	minority bool     // it reaches no majority of the voting regions
+}
+
+// viewpointOf reads an answer to api/state. An answer that is no state misses nothing, so it is passed on as it is.
+func viewpointOf(sidecar int, a answer) viewpoint {
+	v := viewpoint{answer: a, sidecar: sidecar}
+	var seen struct {
+		Source  string
+		Regions []admin.RegionStatus
+	}
+	if json.Unmarshal(a.body, &seen) != nil {
+		return v
+	}
+	reached, voting := 0, 0
+	for _, r := range seen.Regions {
+		if !r.Reachable {
+			v.missing = append(v.missing, r.Name)
+		}
+		if r.Kind == admin.RoleGateway || r.Kind == admin.RoleLearner {
+			continue
+		}
+		if voting++; r.Reachable {
+			reached++
+		}
+	}
+	v.source, v.minority = seen.Source, 2*reached <= voting
+	return v
+}
+
+// overrules reports whether this viewpoint shows that another one is that of a region which is cut off.
+func (v viewpoint) overrules(other viewpoint) bool {
+	return v.source != "" && !v.minority && (other.minority || slices.Contains(v.missing, other.source))
+}
+
+// serveState answers with the state that the majority sees, if one of its sidecars answers. To a region that is cut
+// off, all others seem lost. In the moment of the cut only some do, so a new outage is also put to a second sidecar.
+func (p *Proxy) serveState(w http.ResponseWriter, r *http.Request, transport http.RoundTripper) {
+	var known []string
+	if missing := p.missing.Load(); missing != nil {
+		known = *missing
+	}
+	target := url.URL{Path: r.URL.Path, RawQuery: url.Values{cutOffParameter: p.sayCutOff(r.Context(), transport, known)}.Encode()}
+	var best *viewpoint
+	var failures []failure
+	for _, i := range p.order() {
+		a, err := fetch(r.Context(), transport, p.Sidecars[i], target, stateWithin)
+		if err != nil {
+			failures = append(failures, failureOf(p.Sidecars[i], err))
+			continue
+		}
+		v, second := viewpointOf(i, a), best != nil
+		if !second || v.overrules(*best) {
+			best = &v
+		}
+		news := slices.ContainsFunc(best.missing, func(region string) bool { return !slices.Contains(known, region) })
+		if !best.minority && (second || !news) {
+			break
+		}
+	}
+	if best == nil {
+		serveUnanswered(w, r, failures)
+		return
+	}
+	p.current.Store(int64(best.sidecar))
+	p.missing.Store(&best.missing)
+	best.write(w)
+}
+
+// sayCutOff asks the sidecars of some regions about themselves, and returns the regions whose answers fit a cut network.
+func (p *Proxy) sayCutOff(ctx context.Context, transport http.RoundTripper, regions []string) []string {
+	said := fanout.Ask(ctx, regions, fanout.OwnLimit, func(ctx context.Context, region string) (bool, error) {
+		i := slices.IndexFunc(p.Sidecars, func(s Sidecar) bool { return s.Region == region })
+		if i < 0 {
+			return false, nil
+		}
+		var own admin.RegionStatus
+		a, err := fetch(ctx, transport, p.Sidecars[i], url.URL{Path: "/status"}, ownStatusWithin)
+		if err == nil {
+			err = json.Unmarshal(a.body, &own)
+		}
+		return diagnosis.SaysCutOff(own), err
+	}).ByRegion()
+	return slices.DeleteFunc(slices.Clone(regions), func(region string) bool { return !said[region] })
+}
