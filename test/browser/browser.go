@@ -128,6 +128,25 @@ func (p *Page) Open(url string) {
 	p.call("Page.navigate", params{"url": url}, nil)
 }
 
+// Reload loads the page again, and returns when the old one has gone.
+func (p *Page) Reload() {
+	p.t.Helper()
+	p.Eval("window.beforeReload = true")
+	p.call("Page.reload", nil, nil)
+	p.Await("'beforeReload' in window", "false")
+}
+
+// Text returns an expression for the text of the first element that a selector matches.
+func Text(selector string) string {
+	return fmt.Sprintf("document.querySelector(%q)?.textContent", selector)
+}
+
+// AwaitText returns when the first element that a selector matches has a text with these words.
+func (p *Page) AwaitText(selector, words string) {
+	p.t.Helper()
+	p.Await(fmt.Sprintf("%s?.includes(%q)", Text(selector), words), "true")
+}
+
 // Eval returns the value of a JavaScript expression as text, or the exception that it threw.
 func (p *Page) Eval(expression string) string {
 	p.t.Helper()
@@ -162,6 +181,34 @@ func (p *Page) Press(key string) {
 	code := map[string]int{"Tab": '\t', "Enter": '\r'}[key]
 	p.call("Input.dispatchKeyEvent", params{"type": "keyDown", "key": key, "windowsVirtualKeyCode": code, "text": string(rune(code))}, nil)
 	p.call("Input.dispatchKeyEvent", params{"type": "keyUp", "key": key, "windowsVirtualKeyCode": code}, nil)
+}
+
+// centre scrolls to the first element that a selector matches, and returns its place in the window.
+func (p *Page) centre(selector string) params {
+	p.t.Helper()
+	var at params
+	must(p.t, json.Unmarshal([]byte(p.Eval(fmt.Sprintf(`{
+		const element = document.querySelector(%q);
+		element.scrollIntoView({block: 'center'});
+		const box = element.getBoundingClientRect();
+		JSON.stringify({x: box.x + box.width / 2, y: box.y + box.height / 2});
+	}`, selector))), &at))
+	return at
+}
+
+// Point moves the mouse to the first element that a selector matches.
+func (p *Page) Point(selector string) {
+	p.t.Helper()
+	at := p.centre(selector)
+	p.call("Input.dispatchMouseEvent", params{"type": "mouseMoved", "x": at["x"], "y": at["y"]}, nil)
+}
+
+// Tap makes the screen a touch screen, and touches the first element that a selector matches.
+func (p *Page) Tap(selector string) {
+	p.t.Helper()
+	p.call("Emulation.setTouchEmulationEnabled", params{"enabled": true}, nil)
+	p.call("Input.dispatchTouchEvent", params{"type": "touchStart", "touchPoints": []params{p.centre(selector)}}, nil)
+	p.call("Input.dispatchTouchEvent", params{"type": "touchEnd", "touchPoints": []params{}}, nil)
 }
 
 // Type enters text into the element that has the focus.

@@ -16,6 +16,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/deploy/sandbox/ports"
+	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	member "quorate/sidecar/cluster"
 	"quorate/sidecar/host/config"
@@ -102,6 +103,7 @@ type machine struct {
 	t       testing.TB // that its sidecar ends with
 	cluster *Cluster
 	dir     string
+	server  *postgres.Server // nil on a bare machine
 	sidecar *program
 }
 
@@ -113,7 +115,7 @@ func (c *Cluster) newMachine(name string) *machine {
 	postgrestest.Exec(c.t, conn, "CREATE DATABASE app", "ALTER ROLE postgres PASSWORD 'postgres'") // as in the sandbox
 	conn.Close(context.Background())
 	m := c.newBareMachine(name, "peer", "admin", "nats", "nats_cluster", "gateway", "gateway_read")
-	m.Ports["postgres"] = server.Port
+	m.server, m.Ports["postgres"] = server, server.Port
 	return m
 }
 

@@ -44,11 +44,6 @@ func screenshot(page *browser.Page, name string) {
 	}
 }
 
-// textOf is an expression for the text of the first element that a selector matches.
-func textOf(selector string) string {
-	return fmt.Sprintf("document.querySelector(%q)?.textContent", selector)
-}
-
 // In a real browser the console shows the true leader and a commit's way, and follows when
 // the leader is killed, although its sidecar served the page.
 func TestConsoleFollowsAKill(t *testing.T) {
@@ -82,36 +77,36 @@ func TestConsoleFollowsAKill(t *testing.T) {
 
 	page := browser.Start(t)
 	page.Open(c.Console())
-	page.Await(textOf("#leader"), "r1")
-	page.Await(textOf("#source"), "live, as r1 sees it")
-	page.Await(textOf("#rate")+" > 0", "true")
-	page.Await(textOf("#work")+".includes('published up to slot')", "true")
-	page.Await(textOf("#findings")+".includes('Examined at')", "true")
+	page.Await(browser.Text("#leader"), "r1")
+	page.Await(browser.Text("#source"), "live, as r1 sees it")
+	page.Await(browser.Text("#rate")+" > 0", "true")
+	page.Await(browser.Text("#work")+".includes('published up to slot')", "true")
+	page.Await(browser.Text("#findings")+".includes('Examined at')", "true")
 	least := sandbox.RoundTrip(sandbox.WANGlobal, 1, 2).Milliseconds()
-	page.Await(fmt.Sprint(textOf("#matrix tbody tr:nth-child(2) td:nth-child(4)"), " >= ", least), "true") // r2 measured it
+	page.Await(fmt.Sprint(browser.Text("#matrix tbody tr:nth-child(2) td:nth-child(4)"), " >= ", least), "true") // r2 measured it
 	page.Await("document.querySelectorAll('#waterfall rect.replay').length", "2")
 	page.Await("document.querySelectorAll('#waterfall rect.quorum').length", "1")
 	link := page.Eval("document.querySelector('#waterfall a').href")
 	c.Eventually(time.Minute, "the linked trace in Jaeger", func(ctx context.Context) error {
 		return fetchOK(ctx, strings.Replace(link, "/trace/", "/api/traces/", 1))
 	})
-	page.Await(textOf("#slots [data-slot=search] .badge"), "ok")
-	page.Await(textOf("#backups .badge"), "covered")
-	page.Await(textOf("#history code")+".includes('slot allow copier')", "true")
+	page.Await(browser.Text("#slots [data-slot=search] .badge"), "ok")
+	page.Await(browser.Text("#backups .badge"), "covered")
+	page.Await(browser.Text("#history code")+".includes('slot allow copier')", "true")
 	screenshot(page, "healthy")
 
 	c.KillNow("r1", sandbox.Both)
 	leader := c.Leader("r2", "r3")
 	elected := time.Now()
-	page.Await(textOf("#leader"), leader)
+	page.Await(browser.Text("#leader"), leader)
 	t.Logf("the page showed the new leader %v after it took writes", time.Since(elected))
-	page.Await(textOf("#regions [data-name=r1] .badge"), "unreachable")
-	page.Await(textOf("#condition")+".includes('1 of 3 regions is down (r1 since ')", "true")
-	page.Await(textOf("#events")+".includes('"+leader+" leads')", "true")
-	page.Await("/(iB of .*){3}days/.test("+textOf("#capacity [data-name="+leader+"]")+")", "true")
+	page.Await(browser.Text("#regions [data-name=r1] .badge"), "unreachable")
+	page.Await(browser.Text("#condition")+".includes('1 of 3 regions does not answer (r1 since ')", "true")
+	page.Await(browser.Text("#events")+".includes('"+leader+" leads')", "true")
+	page.Await("/(iB of .*){3}days/.test("+browser.Text("#capacity [data-name="+leader+"]")+")", "true")
 	page.Await("document.querySelector('[data-shard=main]').closest('.group').dataset.leader", leader)
-	page.Await(textOf("#findings")+".includes('dev start r1')", "true")
-	page.Await(textOf("#commits tbody .region"), leader)
+	page.Await(browser.Text("#findings")+".includes('dev start r1')", "true")
+	page.Await(browser.Text("#commits tbody .region"), leader)
 	page.Prefer("dark")
 	screenshot(page, "killed")
 
@@ -177,16 +172,16 @@ func TestConsoleOfALargeCluster(t *testing.T) {
 	defer server.Close()
 	page := browser.Start(t)
 	page.Open(server.URL + console.Path)
-	page.Await(textOf("#leader"), "us-east-1")
-	page.Await(textOf("#findings code"), markup)
-	page.Await(textOf("#cluster"), markup)
+	page.Await(browser.Text("#leader"), "us-east-1")
+	page.Await(browser.Text("#findings code"), markup)
+	page.Await(browser.Text("#cluster"), markup)
 	page.Await("document.querySelector('#work progress').value", "43")
-	page.Await(textOf("#work")+".includes('has given up building index <img')", "true")
-	page.Await(textOf("[data-leader=''] .muted"), "40 shards") // their leader does not answer
-	page.Await(textOf("#backups code"), markup)
-	page.Await(textOf("#slots td:nth-child(2)"), markup)
-	page.Await(textOf("#slots td:nth-child(6)"), "3 GiB")
-	page.Await(textOf("#history code"), markup)
+	page.Await(browser.Text("#work")+".includes('has given up building index <img')", "true")
+	page.Await(browser.Text("[data-leader=''] .muted"), "40 shards") // their leader does not answer
+	page.Await(browser.Text("#backups code"), markup)
+	page.Await(browser.Text("#slots td:nth-child(2)"), markup)
+	page.Await(browser.Text("#slots td:nth-child(6)"), "3 GiB")
+	page.Await(browser.Text("#history code"), markup)
 	screenshot(page, "large")
 
 	// By keyboard: to the filter, and from there to the only shard that is left.
@@ -199,7 +194,7 @@ func TestConsoleOfALargeCluster(t *testing.T) {
 	page.Type("tenant_198")
 	page.Press("Tab")
 	page.Press("Enter")
-	page.Await(textOf("#shard")+".includes('paxosctl leader transfer --shard tenant_198 --to ')", "true")
+	page.Await(browser.Text("#shard")+".includes('paxosctl leader transfer --shard tenant_198 --to ')", "true")
 	time.Sleep(time.Second) // the page is updated meanwhile
 	page.Await("document.activeElement.dataset.shard", "tenant_198")
 	page.Await("document.querySelectorAll('main img, b').length", "0")
@@ -223,7 +218,7 @@ func TestConsoleOfALargeCluster(t *testing.T) {
 		t.Errorf("the policy lets the page parse a string as HTML: %s", got)
 	}
 	server.Close()
-	page.Await(textOf("#offline")+".startsWith('Not live')", "true")
+	page.Await(browser.Text("#offline")+".startsWith('Not live')", "true")
 }
 
 // In each broken state the page begins with that state and the next command, and has no card of a feature that is not used.
@@ -239,7 +234,7 @@ func TestConsoleOfABrokenCluster(t *testing.T) {
 		change               func(r []admin.RegionStatus)
 	}{
 		{"majority-lost", "the majority is lost", "recover plan --lost r1,r2", func(r []admin.RegionStatus) { down(&r[0]); down(&r[1]) }},
-		{"region-down", "1 of 3 regions is down (r3 since 2026-03-02 09:14:07 UTC)", "doctor", func(r []admin.RegionStatus) { down(&r[2]) }},
+		{"region-down", "1 of 3 regions does not answer (r3 since 2026-03-02 09:14:07 UTC)", "doctor", func(r []admin.RegionStatus) { down(&r[2]) }},
 		{"joining", "region r3 is joining", "status --watch", func(r []admin.RegionStatus) {
 			r[2] = admin.RegionStatus{Name: "r3", Standing: admin.StandingJoining, Health: "loading an image from region r1: 43 % of the data, 61.3 MiB"}
 			r[2].Problems = health.OfJoining(r[2].Health)
@@ -284,13 +279,13 @@ func TestConsoleOfABrokenCluster(t *testing.T) {
 		}).Handler())
 		t.Cleanup(server.Close)
 		page.Open(server.URL + console.Path)
-		page.Await(fmt.Sprintf("%s.startsWith(%q)", textOf("#condition strong"), tc.headline), "true")
-		page.Await(fmt.Sprintf("%s.startsWith(%q)", textOf("#condition code"), "paxosctl "+tc.next), "true")
-		page.Await(textOf("#capacity .bad"), "3 GiB of 100 GiB")
+		page.Await(fmt.Sprintf("%s.startsWith(%q)", browser.Text("#condition strong"), tc.headline), "true")
+		page.Await(fmt.Sprintf("%s.startsWith(%q)", browser.Text("#condition code"), "paxosctl "+tc.next), "true")
+		page.Await(browser.Text("#capacity .bad"), "3 GiB of 100 GiB")
 		page.Await("['slots', 'shards'].some(id => document.getElementById(id).checkVisibility())", "false")
 		page.Await("['condition', 'regions', 'findings', 'figures'].map(id => document.getElementById(id).getBoundingClientRect().top).every((top, i, all) => i === 0 || top > all[i - 1])", "true")
-		page.Await(textOf("main")+".includes('dial tcp')", "false")
-		page.Await(textOf("#findings")+".includes('Examined at')", "true")
+		page.Await(browser.Text("main")+".includes('dial tcp')", "false")
+		page.Await(browser.Text("#findings")+".includes('Examined at')", "true")
 		screenshot(page, tc.name)
 	}
 	if logged := page.Logged(); len(logged) > 0 {
