@@ -110,12 +110,12 @@ func (s *countedServer) startUnder(ctx context.Context, valgrind []string) (err 
 }
 
 // countInstructions counts whole sessions under cachegrind, and then the leader's grid. It returns the cells of a plain server.
-func countInstructions(ctx context.Context, valgrind, dataDir, database string, report *report) (plain counts, err error) {
+func countInstructions(ctx context.Context, valgrind, dataDir, database string, all bool, report *report) (plain counts, err error) {
 	cachegrind := []string{valgrind, "--tool=cachegrind", "--cache-sim=no", "--cachegrind-out-file="}
 	if err := withServer(ctx, dataDir, cachegrind, func(s *countedServer) error { return s.countSessions(ctx, database, report) }); err != nil {
 		return nil, err
 	}
-	return countGrid(ctx, valgrind, dataDir, database, report)
+	return countGrid(ctx, valgrind, dataDir, database, variants(all), report)
 }
 
 // countSessions opens the fence by hand, and compares short sessions with long ones.

@@ -161,7 +161,7 @@ func countCommits(ctx context.Context, dir, valgrind string, o options, report *
 	var rows []row
 	counting, ctx := errgroup.WithContext(ctx)
 	counting.Go(func() (err error) {
-		plain, err = countInstructions(ctx, valgrind, c.regions[0].DataDirs["postgres"], c.database, report)
+		plain, err = countInstructions(ctx, valgrind, c.regions[0].DataDirs["postgres"], c.database, o.all, report)
 		return err
 	})
 	counting.Go(func() error {
