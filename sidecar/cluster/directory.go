@@ -41,14 +41,14 @@ func OpenDirectory(cfg *config.Config, id *Identity) (*Directory, error) {
 		return d, nil
 	}
 	path := filepath.Join(cfg.DataDir, RecordFile)
-	saved := savedRecord{ClusterID: id.ClusterID, Membership: id.Membership}
+	var saved savedRecord
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
 	} else if err == nil {
 		err = json.Unmarshal(text, &saved)
 	}
-	if saved.ClusterID != id.ClusterID { // from before a recovery
+	if saved.ClusterID != id.ClusterID || saved.Membership == nil { // the file is missing, or from before a recovery
 		saved.Membership = id.Membership
 	}
 	var m paxosgroup.Membership

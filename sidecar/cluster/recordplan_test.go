@@ -189,6 +189,11 @@ func TestDirectoryKeepsTheNewestRecord(t *testing.T) {
 			t.Errorf("a start in cluster %d knows %v, %v", clusterID, restarted.Names(nil), err)
 		}
 	}
+	// A decoder reuses the memory of a slice that its target already has.
+	first := append(make([]byte, 0, 1<<16), paxosgroup.EncodeMembership(old)...)
+	if _, err := OpenDirectory(new(*cfg.File()), &Identity{ClusterID: 7, Membership: first}); err != nil || !slices.Equal(first, paxosgroup.EncodeMembership(old)) {
+		t.Errorf("the saved record has overwritten the identity's membership, or: %v", err)
+	}
 }
 
 func TestInvitationIsForOneNameAndOneKey(t *testing.T) {
