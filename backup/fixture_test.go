@@ -47,7 +47,7 @@ func must[T any](value T, err error) T {
 
 func newFixture(t testing.TB) *fixture {
 	f := &fixture{t: t, dir: t.TempDir(), ca: must(credentials.NewAuthority(t.TempDir(), "shop")), clock: time.Now().UTC().Truncate(time.Second)}
-	key := must(age.GenerateX25519Identity())
+	key := must(age.GenerateHybridIdentity())
 	keeper := certify(t, f.ca, credentials.Identity{Region: "r1"})
 	f.Archive = f.with(Keys{Recipients: []age.Recipient{key.Recipient()}, Identities: []age.Identity{key}, Certificate: keeper.Certificate, Roots: keeper.Roots})
 	return f
@@ -124,6 +124,7 @@ func (s *source) Open(r *snapshotpb.OpenRequest, stream grpc.ServerStreamingServ
 }
 
 func (s *source) Fetch(r *snapshotpb.FetchRequest, stream grpc.ServerStreamingServer[snapshotpb.Chunk]) error {
+	//lint:ignore SA1019 Images are stored in S2.
 	if err := stream.Send(&snapshotpb.Chunk{Codec: snapshotpb.Codec_S2, Data: s2.Encode(nil, contentOf(r.Part))}); err != nil {
 		return err
 	}

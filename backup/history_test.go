@@ -185,7 +185,7 @@ func TestChangeOfRecipient(t *testing.T) {
 	f := newFixture(t)
 	before := f.image(0)
 	f.log(0, 5)
-	key := must(age.GenerateX25519Identity())
+	key := must(age.GenerateHybridIdentity())
 	if f.ForOtherRecipients(&before) {
 		t.Error("an image is due at once")
 	}

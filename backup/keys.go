@@ -54,6 +54,7 @@ func ReadIdentities(file string) ([]age.Identity, error) {
 
 // NewKey writes a private key to a file that does not exist yet, and returns its public key.
 func NewKey(file string) (recipient string, err error) {
+	//lint:ignore SA1019 age cannot encrypt for a post-quantum key together with the X25519 keys that clusters have.
 	identity, err := age.GenerateX25519Identity()
 	if err != nil {
 		return "", err
@@ -73,6 +74,7 @@ func NewKey(file string) (recipient string, err error) {
 func ParseRecipients(keys []string) ([]age.Recipient, error) {
 	var recipients []age.Recipient
 	for i, key := range keys {
+		//lint:ignore SA1019 Existing configurations have X25519 keys, and this accepts post-quantum ones too.
 		parsed, err := age.ParseRecipients(strings.NewReader(key))
 		if err != nil { // which may quote a private key that was given by mistake
 			return nil, fmt.Errorf("key %d is not a public key of age, which begins with age1", i+1)

@@ -187,7 +187,7 @@ func TestEncryption(t *testing.T) {
 			t.Errorf("%s is not encrypted", o.Name)
 		}
 	}
-	for _, identities := range [][]age.Identity{nil, {must(age.GenerateX25519Identity())}} {
+	for _, identities := range [][]age.Identity{nil, {must(age.GenerateHybridIdentity())}} {
 		a := f.with(Keys{Roots: f.keys.Roots, Identities: identities})
 		_, _, imageErr := fetchImage(t.Context(), a, img)
 		_, logErr := readLog(t.Context(), must(a.Log(t.Context(), nil)), MainGroup, 0)

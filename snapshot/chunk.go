@@ -101,6 +101,7 @@ func (w *chunkWriter) flush() error {
 		return nil
 	}
 	// Use a new buffer each time, because gRPC may still hold the last one.
+	//lint:ignore SA1019 S2 is the format of stored images, and of those that the last release can load.
 	c.Data = s2.Encode(nil, raw)
 	if w.zstd && len(c.Data) > len(raw)*3/4 {
 		c.Codec, c.Data = snapshotpb.Codec_ZSTD, zstdEncoder().EncodeAll(raw, c.Data[:0])

@@ -14,7 +14,7 @@ var (
 )
 
 var recipient = func() string {
-	key, err := age.GenerateX25519Identity()
+	key, err := age.GenerateHybridIdentity()
 	if err != nil {
 		panic(err)
 	}
