@@ -57,9 +57,9 @@ type Region struct {
 	gatewayClients *clients.Registry
 	proofs         *prover.Prover
 	snapshots      *leadersnapshot.Exchange
-	result         func(entry.Tag, uint64) []byte   // see Config.Result
-	explain        func(process uint32, why string) // see Config.Explain
-	blame          func(process uint32, why string) // see Config.Blame
+	result         func(entry.Tag, uint64) []byte                   // see Config.Result
+	explain        func(process uint32, why string)                 // see Config.Explain
+	blame          func(process uint32, why string) <-chan struct{} // see Config.Blame
 
 	shards *shard.Set
 	main   *shard.Shard
@@ -113,8 +113,8 @@ type Config struct {
 	Result func(tag entry.Tag, xid uint64) []byte
 	// Explain tells a gateway's client why its session is about to be terminated; nil: there is no gateway.
 	Explain func(process uint32, why string)
-	// Blame is Explain for a session whose request must not be run again.
-	Blame func(process uint32, why string)
+	// Blame is Explain for a session whose request must not be run again. The channel is closed when its gateway has ended it.
+	Blame func(process uint32, why string) <-chan struct{}
 }
 
 // New returns a region whose shard main still needs its consensus group: see shard.Shard.Join.

@@ -62,9 +62,15 @@ func (c *connection) uncaptured(ctx context.Context, err error) error {
 func (c *connection) discardCommit(ctx context.Context, lost capture.Begin, why string) error {
 	now := time.Now()
 	// The guilty session ends before leadership does, or its gateway would run the request again under the next leader.
-	c.blameWriter(ctx, lost.Xid, why)
+	told := c.blameWriter(ctx, lost.Xid, why)
 	if err := c.BlockClients(ctx, c.main); err != nil {
 		return err
+	}
+	if told != nil {
+		select {
+		case <-told:
+		case <-time.After(toldWithin):
+		}
 	}
 	c.mu.Update(func() {
 		// The stream has stopped, so it will not show whether a term that was lost meanwhile has left commits behind.
@@ -81,13 +87,18 @@ func (c *connection) discardCommit(ctx context.Context, lost capture.Begin, why 
 	return c.quarantine(ctx)
 }
 
-// blameWithin bounds the search for the session of a transaction.
-const blameWithin = 3 * time.Second
+const (
+	// blameWithin bounds the search for the session of a transaction.
+	blameWithin = 3 * time.Second
+	// toldWithin bounds the wait until a gateway has passed the error on. A direct connection has no gateway that could say so.
+	toldWithin = time.Second
+)
 
 // blameWriter has the gateway end the session of a transaction with an error after which nobody repeats the request.
-func (c *connection) blameWriter(ctx context.Context, xid uint64, why string) {
+// It returns the result of Config.Blame; nil: there is no such session.
+func (c *connection) blameWriter(ctx context.Context, xid uint64, why string) <-chan struct{} {
 	if c.region.blame == nil {
-		return
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, blameWithin)
 	defer cancel()
@@ -95,7 +106,8 @@ func (c *connection) blameWriter(ctx context.Context, xid uint64, why string) {
 	if err != nil {
 		c.log.Warn("cannot find the session of a transaction that cannot be replicated, so its gateway may run it again", "transaction", xid, "err", err)
 	}
-	if pid != 0 {
-		c.region.blame(pid, "its transaction cannot be replicated ("+why+")")
+	if pid == 0 {
+		return nil
 	}
+	return c.region.blame(pid, "its transaction cannot be replicated ("+why+")")
 }

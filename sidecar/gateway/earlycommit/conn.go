@@ -207,6 +207,9 @@ func (c *Conn) SetReadDeadline(t time.Time) error {
 
 // Close implements io.Closer. It also ends a wait.
 func (c *Conn) Close() error {
+	if r := c.reason(); r != nil && r.blamed {
+		r.closed()
+	}
 	c.close()
 	return c.Conn.Close()
 }

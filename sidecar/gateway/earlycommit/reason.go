@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -23,7 +24,8 @@ type reason struct {
 	process uint32
 	why     string
 	given   time.Time
-	blamed  bool // the session's request must not be run again
+	blamed  bool   // the session's request must not be run again
+	closed  func() // is called when a blamed session's Conn is closed
 }
 
 // Explain says why the sidecar is about to terminate a process of the server, in words that follow
@@ -33,9 +35,12 @@ func (k *Keeper) Explain(process uint32, why string) {
 }
 
 // Blame is Explain for a session whose commit takes the database out of service. The session ends with an error that no
-// gateway hides, so that the request does not do the same to the next leader.
-func (k *Keeper) Blame(process uint32, why string) {
-	k.reason.Store(&reason{process: process, why: why, given: time.Now(), blamed: true})
+// gateway hides, so that the request does not do the same to the next leader. The channel is closed when the session has
+// ended in the gateway too, which never happens for a direct connection.
+func (k *Keeper) Blame(process uint32, why string) <-chan struct{} {
+	ended := make(chan struct{})
+	k.reason.Store(&reason{process: process, why: why, given: time.Now(), blamed: true, closed: sync.OnceFunc(func() { close(ended) })})
+	return ended
 }
 
 // reason returns why the sidecar terminates the session; nil if it does not.
