@@ -26,7 +26,7 @@ import (
 // clients can still read it, but the region does not lead. It loads an image of a
 // region that has applied the entry. When the image is complete it replaces the
 // database, and replay continues after the entry. Other shards that the region leads are
-// written there until then, and handed to other regions first.
+// written there until then, and handed to other regions first. Only main is handed over before the load.
 const (
 	// An entry must have been refused for healAfter, and healTries times, so that
 	// temporary errors cause no re-seeding.
@@ -187,12 +187,19 @@ func (r *Region) healDue(now time.Time, urgent bool) (wanted *shard.WantedImage,
 	return &shard.WantedImage{Shard: stopped, Above: h.Stop.Slot}, ""
 }
 
+// needsImage is why a region whose replay of another shard has stopped gives main away.
+const needsImage paxosgroup.Reason = "its database must be replaced by a copy of another region's"
+
 // errWaits: the image is not loaded yet, although nothing is wrong.
 var errWaits = errors.New("waiting to be re-seeded")
 
 // fetchImage loads an image. It returns nil and no error if replay has resumed by
 // itself in the meantime.
 func (r *Region) fetchImage(ctx context.Context, db *pgserver.Server, member *cluster.Member, wanted *shard.WantedImage) (*replacement, error) {
+	// The image brings roles, which the leader of main would send to all regions as its own changes.
+	if r.main.Leader() == r.cfg.Region && !r.main.Transfers().StepAside(ctx, r.main.Group().Status().Membership, needsImage) {
+		return nil, errors.New("no other region takes over shard main")
+	}
 	returnPermit, err := r.seeder(db, member).AwaitPermit(ctx, r.main.Leader)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errWaits, err)

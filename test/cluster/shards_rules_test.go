@@ -69,6 +69,7 @@ func TestRulesOfShards(t *testing.T) {
 	})
 	scenario("divergent_beside_busy_shard", divergentBesideBusyShard)
 	scenario("seeded_beside_busy_shard", seededBesideBusyShard)
+	scenario("seeded_leader_of_main", seededLeaderOfMain)
 	// A client gets past the fence. The region that has the commit must not keep it, and the
 	// shards that it leads lose nothing that was acknowledged.
 	c.AllowCopy("r1")
@@ -200,6 +201,22 @@ func seededBesideBusyShard(t *testing.T, c *Cluster) {
 	if n := c.logged("r2", `"reason":"its database is about to be replaced`); n == 0 {
 		t.Error("eu was not handed over before")
 	}
+}
+
+// seededLeaderOfMain has replay of eu stop in the region that leads main, and permits the seeding of others.
+func seededLeaderOfMain(_ *testing.T, c *Cluster) {
+	c.HandOverShard("eu", "r2")
+	before := c.replica("r1").Incarnation
+	c.AllowStop("r1")
+	c.AllowCopy("r1")
+	c.byHand("r1", "INSERT INTO eu.orders VALUES (3000)")
+	c.Exec("r2", "INSERT INTO eu.orders VALUES (3000)", "DELETE FROM eu.orders WHERE id = 3000")
+	c.Eventually(time.Minute, "r1 leads main again, with another database", func(context.Context) error {
+		if r := c.replica("r1"); r.Incarnation == before || !r.Writable {
+			return fmt.Errorf("it is %s: %s", r.State, r.Health)
+		}
+		return nil
+	})
 }
 
 // follows waits until a region follows main's log.
