@@ -12,6 +12,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/globals"
+	"quorate/test/eventually"
 )
 
 // A commit that makes an index valid or invalid is found in the WAL, and the index is in the log while that commit
@@ -90,6 +91,37 @@ func TestTableIsDroppedWhileItIsSettled(t *testing.T) {
 	postgrestest.Exec(t, client, "DROP TABLE t")
 	if got := query[string](t, own, fmt.Sprintf("SELECT quorate.settle_table(%d, true)", table)); got != "later" {
 		t.Errorf("got %q, want later", got)
+	}
+}
+
+// REINDEX CONCURRENTLY may begin while a table's state is being sent. If it succeeds, nothing would withdraw its passing index.
+func TestOnlyRecordedIndexesAreSent(t *testing.T) {
+	s := postgrestest.Start(t, nil)
+	own, client := leader(t, s, "app")
+	postgrestest.Exec(t, client, "CREATE TABLE t (n int)", "CREATE INDEX rebuilt ON t (n)", "INSERT INTO t VALUES (1), (1)")
+	refused(t, client, "23505", "CREATE UNIQUE INDEX CONCURRENTLY failed ON t (n)")
+	holder := sidecarTo(t, s, "app")
+	postgrestest.Exec(t, holder, "BEGIN", "SET LOCAL quorate.bookkeeping = on",
+		"CREATE OR REPLACE FUNCTION quorate.pause() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = 0 AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END'",
+		"CREATE TRIGGER pause AFTER INSERT ON quorate.unfinished FOR EACH ROW WHEN (NEW.name = 'failed' AND NEW.state <> 'building') EXECUTE FUNCTION quorate.pause()",
+		"ALTER TABLE quorate.unfinished ENABLE ALWAYS TRIGGER pause", "COMMIT", "BEGIN", "SELECT pg_advisory_xact_lock(1)", "LOCK t IN ROW EXCLUSIVE MODE")
+	sentMessages(t, own)
+	settled := make(chan error, 1)
+	go func() {
+		_, err := own.Exec(t.Context(), "SELECT quorate.settle_table('public.t'::regclass, true)")
+		settled <- err
+	}()
+	eventually.True(t, time.Minute, "the table is recorded", func() bool {
+		return query[bool](t, client, "SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND NOT granted)")
+	})
+	postgrestest.Exec(t, client, "SET lock_timeout = '20ms'")
+	refused(t, client, "55P03", "REINDEX INDEX CONCURRENTLY rebuilt")
+	postgrestest.Exec(t, holder, "COMMIT")
+	if err := <-settled; err != nil {
+		t.Fatal(err)
+	}
+	if got := strings.Join(indexStates(t, sentMessages(t, own)), ", "); got != "rebuilt valid, failed idle" {
+		t.Errorf("sent %q", got)
 	}
 }
 

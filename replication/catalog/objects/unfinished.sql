@@ -93,11 +93,12 @@ $$;
 CREATE OR REPLACE FUNCTION quorate.send_table_state(relation oid) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    -- A concurrent command may add an index between the two statements. What is sent without a record is sent again later,
-    -- but what had a record without being sent would never arrive.
+    -- A concurrent command may add an index between the two statements. That one is left out: without a record, nothing would
+    -- withdraw it if the command succeeds. In the other order it would get a record without being sent, and never arrive.
     PERFORM quorate.record_unfinished(relation);
     PERFORM quorate.send('quorate.ddl.unfinished', quorate.table_state(relation,
-        ARRAY(SELECT x.object FROM quorate.indexes_of(relation) x UNION SELECT n.object FROM quorate.unfinished_of(relation) n),
+        ARRAY(SELECT x.object FROM quorate.indexes_of(relation) x WHERE x.state = 'valid' AND NOT quorate.is_left_by_reindex(x.name)
+              UNION SELECT u.object FROM quorate.unfinished u WHERE u.relation = send_table_state.relation),
         current_setting('transaction_isolation') = 'read committed')::text);
 END $$;
 
