@@ -54,7 +54,11 @@ func TestShards(t *testing.T) {
 		"CREATE VIEW eu.recent AS SELECT FROM eu.orders", "CREATE MATERIALIZED VIEW eu.summary AS SELECT FROM eu.orders", "CREATE TYPE eu.pair AS (a int, b int)", `CREATE DOMAIN eu."odd ""name" AS int`,
 		"CREATE FUNCTION eu.one() RETURNS int LANGUAGE sql AS 'SELECT 1'", "CREATE SEQUENCE our_numbers", "CREATE VIEW our_view AS SELECT 1 AS one", "CREATE TYPE our_pair AS (a int, b int)",
 		"CREATE FUNCTION our_one() RETURNS int LANGUAGE sql AS 'SELECT 1'", "CREATE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'",
-		"CREATE TRIGGER pass BEFORE INSERT ON eu.orders FOR EACH ROW EXECUTE FUNCTION pass()", "CREATE RULE pass AS ON DELETE TO eu.orders WHERE false DO ALSO NOTHING", "CREATE POLICY pass ON eu.orders USING (true)")
+		"CREATE TRIGGER pass BEFORE INSERT ON eu.orders FOR EACH ROW EXECUTE FUNCTION pass()", "CREATE RULE pass AS ON DELETE TO eu.orders WHERE false DO ALSO NOTHING", "CREATE POLICY pass ON eu.orders USING (true)",
+		"CREATE TYPE colour AS ENUM ('red')", "CREATE TYPE paint AS (c colour, litres int)", "CREATE TYPE unit AS ENUM ('kg')", "CREATE TABLE weight (u unit)",
+		"CREATE FUNCTION lowest() RETURNS int IMMUTABLE RETURN 0", "CREATE FUNCTION is_small(int) RETURNS boolean IMMUTABLE RETURN $1 > lowest()",
+		"CREATE DOMAIN small AS int CHECK (is_small(VALUE))", "CREATE FUNCTION first_key() RETURNS int IMMUTABLE RETURN 0", "CREATE FUNCTION next_key() RETURNS int RETURN first_key()",
+		"CREATE TABLE eu.cans (p paint[], w weight, s small, k int DEFAULT next_key())")
 	before := query[string](t, own, "SELECT prosrc FROM pg_proc WHERE oid = 'quorate.pass(text, oid)'::regprocedure")
 
 	t.Run("one_shard_pays_nothing", func(t *testing.T) {
@@ -182,6 +186,8 @@ func TestShards(t *testing.T) {
 			"BEGIN; INSERT INTO eu.orders VALUES (30); CREATE TABLE x (id int)",
 			"CREATE TRIGGER more BEFORE INSERT ON eu.orders FOR EACH ROW EXECUTE FUNCTION pass()", "ALTER TRIGGER pass ON eu.orders RENAME TO other", "CREATE RULE more AS ON DELETE TO eu.orders DO ALSO NOTHING",
 			"ALTER RULE pass ON eu.orders RENAME TO other", "DROP RULE pass ON eu.orders", "CREATE POLICY more ON eu.orders USING (true)", "ALTER POLICY pass ON eu.orders USING (false)"},
+		"ddl_through_other_objects": {"DROP TYPE colour CASCADE", "DROP TYPE unit CASCADE", "DROP FUNCTION lowest CASCADE",
+			"CREATE OR REPLACE FUNCTION lowest() RETURNS int IMMUTABLE RETURN -9", "CREATE OR REPLACE FUNCTION first_key() RETURNS int IMMUTABLE RETURN 1"},
 		"set_schema_out_of_shard": {"ALTER TABLE shared SET SCHEMA eu", "ALTER TABLE eu.moods SET SCHEMA public", "ALTER TABLE eu.homes SET SCHEMA us"},
 		"orphan_across_shards": {"CREATE TABLE f (id int REFERENCES eu.orders (id))", "CREATE TABLE child () INHERITS (eu.orders)", "CREATE MATERIALIZED VIEW m AS SELECT * FROM eu.orders",
 			"CREATE TABLE drawn (id int DEFAULT nextval('eu.numbers'))"},

@@ -470,6 +470,26 @@ CREATE OR REPLACE VIEW quorate.built AS
       JOIN pg_catalog.pg_class c ON c.oid = coalesce(f.adrelid, k.conrelid, CASE q.classid WHEN 'pg_catalog.pg_class'::regclass THEN q.objid END)
       JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace;
 
+-- shards_built_on lists the shards beside main whose relations are built on some objects, however indirectly: through the types
+-- that contain a type, and through the functions, operators, defaults and constraints that call a function.
+CREATE OR REPLACE FUNCTION quorate.shards_built_on(classes oid[], objects oid[]) RETURNS TABLE (shard text, apart boolean, object text)
+LANGUAGE plpgsql STABLE STRICT SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $$
+BEGIN
+    RETURN QUERY WITH RECURSIVE built (classid, objid) AS (
+        SELECT * FROM unnest(classes, objects)
+         UNION SELECT x.classid, x.objid FROM built b, LATERAL (
+            SELECT q.classid, q.objid FROM pg_depend q
+             WHERE q.refclassid = b.classid AND q.refobjid = b.objid AND (q.classid::bigint IN ('pg_type'::regclass::bigint, 'pg_class'::regclass::bigint)
+                OR b.classid = ANY ('{pg_proc,pg_operator}'::regclass[]) AND q.classid::bigint = ANY ('{pg_proc,pg_operator,pg_attrdef,pg_constraint}'::regclass[]::oid[]::bigint[]))
+             UNION ALL SELECT 'pg_type'::regclass::oid, c.reltype FROM pg_class c WHERE b.classid = 'pg_class'::regclass AND c.oid = b.objid AND c.reltype <> 0
+             UNION ALL SELECT q.refclassid, q.refobjid FROM pg_depend q -- the table or the domain that it belongs to
+                        WHERE b.classid = ANY ('{pg_attrdef,pg_constraint}'::regclass[]) AND q.classid = b.classid AND q.objid = b.objid AND q.deptype IN ('a', 'i') OFFSET 0) x)
+    SELECT s.name, s.apart, c.oid::regclass::text FROM built b, LATERAL ( -- With OFFSET each is looked up by itself.
+               SELECT c.oid, (SELECT n.nspname FROM pg_namespace n WHERE n.oid = c.relnamespace) AS schema FROM pg_class c
+                WHERE b.classid = 'pg_class'::regclass AND c.oid = b.objid AND c.relkind IN ('r', 'p', 'm', 'c', 'i', 'I') OFFSET 0) c
+      JOIN quorate.shard s ON c.schema = ANY (s.schemas);
+END $$;
+
 -- reached lists the shards beside main that a change of the schema reaches, with an object of
 -- each: one that is in its schemas or was, or that something of the shard is built on.
 CREATE OR REPLACE FUNCTION quorate.reached(tag text) RETURNS TABLE (shard text, apart boolean, object text)
@@ -495,17 +515,9 @@ BEGIN
     -- A view takes a name that the shard's leader may give to an index.
     RETURN QUERY SELECT s.name, s.apart, d.object_identity FROM pg_event_trigger_ddl_commands() d JOIN quorate.shard s ON d.schema_name = ANY (s.schemas)
         JOIN pg_type t ON t.typrelid = d.objid AND quorate.is_own(t.xmin) WHERE d.object_type = 'view';
-    IF tag LIKE 'ALTER %' OR tag = 'CREATE VIEW' THEN -- a change of a row type that its tables use
-        RETURN QUERY WITH RECURSIVE built (classid, objid) AS (
-            SELECT d.classid, d.objid FROM pg_event_trigger_ddl_commands() d
-             UNION SELECT x.classid, x.objid FROM built b, LATERAL (
-                SELECT q.classid, q.objid FROM pg_depend q
-                 WHERE q.refclassid = b.classid AND q.refobjid = b.objid AND q.classid::bigint IN ('pg_type'::regclass::bigint, 'pg_class'::regclass::bigint)
-                 UNION ALL SELECT 'pg_type'::regclass::oid, c.reltype FROM pg_class c WHERE b.classid = 'pg_class'::regclass AND c.oid = b.objid AND c.reltype <> 0 OFFSET 0) x)
-        SELECT s.name, s.apart, c.oid::regclass::text FROM built b, LATERAL ( -- With OFFSET each is looked up by itself.
-                   SELECT c.oid, (SELECT n.nspname FROM pg_namespace n WHERE n.oid = c.relnamespace) AS schema FROM pg_class c
-                    WHERE b.classid = 'pg_class'::regclass AND c.oid = b.objid AND c.relkind IN ('r', 'p', 'm', 'c') OFFSET 0) c
-          JOIN quorate.shard s ON c.schema = ANY (s.schemas);
+    IF tag LIKE 'ALTER %' OR tag IN ('CREATE VIEW', 'CREATE FUNCTION') THEN -- a change of a type or a function that its tables use
+        RETURN QUERY SELECT u.* FROM (SELECT array_agg(d.classid), array_agg(d.objid) FROM pg_event_trigger_ddl_commands() d) d (classes, objects),
+            quorate.shards_built_on(d.classes, d.objects) u;
     END IF;
 END $$;
 
@@ -567,11 +579,17 @@ BEGIN
        OR NOT EXISTS (SELECT FROM pg_event_trigger_dropped_objects() d WHERE NOT d.is_temporary AND NOT coalesce(d.schema_name = 'pg_temp', d.object_identity ~ '\mpg_temp\.')) THEN
         RETURN;
     END IF;
-    FOR reached IN SELECT s.name AS shard, s.apart, min(d.object_identity) AS object FROM pg_event_trigger_dropped_objects() d JOIN quorate.shard s
-           ON (d.schema_name = ANY (s.schemas) OR d.address_names[1] = ANY (s.schemas)) AND NOT d.is_temporary AND (d.object_type <> 'rule' OR d.object_name IS DISTINCT FROM '_RETURN')
-          AND d.object_type <> 'view' -- a table does not change when it leaves a publication, but what its consumers get does
-          AND (d.object_type NOT IN ('publication relation', 'publication namespace') OR quorate.has_consumers(s.name))
-        GROUP BY s.name, s.apart ORDER BY s.apart DESC LOOP
+    FOR reached IN SELECT r.shard, r.apart, min(r.object) AS object FROM (
+        SELECT s.name, s.apart, d.object_identity FROM pg_event_trigger_dropped_objects() d JOIN quorate.shard s
+            ON (d.schema_name = ANY (s.schemas) OR d.address_names[1] = ANY (s.schemas)) AND NOT d.is_temporary AND (d.object_type <> 'rule' OR d.object_name IS DISTINCT FROM '_RETURN')
+           AND d.object_type <> 'view' -- a table does not change when it leaves a publication, but what its consumers get does
+           AND (d.object_type NOT IN ('publication relation', 'publication namespace') OR quorate.has_consumers(s.name))
+        UNION ALL -- CASCADE may take a column from a row type, or a constraint from a domain, that stays.
+        SELECT u.* FROM (SELECT array_agg(CASE WHEN d.objsubid > 0 THEN d.classid ELSE 'pg_type'::regclass END),
+                                array_agg(CASE WHEN d.objsubid > 0 THEN d.objid ELSE to_regtype(d.address_names[1]) END)
+                           FROM pg_event_trigger_dropped_objects() d WHERE d.objsubid > 0 OR d.object_type = 'domain constraint') d (classes, objects),
+               quorate.shards_built_on(d.classes, d.objects) u) r (shard, apart, object)
+        GROUP BY r.shard, r.apart ORDER BY r.apart DESC LOOP
         IF reached.apart THEN
             PERFORM quorate.refuse_apart(tag, reached.object, reached.shard);
         END IF;
