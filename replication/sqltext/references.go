@@ -110,14 +110,23 @@ func (ts tokens) relationAt(i int) (r relation, last int) {
 	for r.name = ts[i].text; ts.at(i+1).is(".") && ts.at(i+2).identifier(); i += 2 {
 		r.schema, r.name = r.name, ts[i+2].text
 	}
+	r.alias = ts.aliasAfter(i)
+	return r, i
+}
+
+// aliasAfter returns the alias of the item of a FROM clause that ends at an index; empty: it has none.
+func (ts tokens) aliasAfter(i int) string {
+	for ts[i].is(")") && ts.at(i+1).is(")") {
+		i++
+	}
 	alias := ts.at(i + 1)
 	if alias.is("as") {
 		alias = ts.at(i + 2)
 	}
 	if alias.identifier() && !alias.isAny("where", "join", "on", "for", "left", "right", "inner", "full", "cross", "natural", "using", "order", "limit", "offset", "fetch", "into", "tablesample") {
-		r.alias = alias.text
+		return alias.text
 	}
-	return r, i
+	return ""
 }
 
 // query is one SELECT, without its subqueries.
@@ -125,6 +134,7 @@ type query struct {
 	relations []relation
 	hidden    []relation // a WITH query of the statement has the same name
 	within    *query     // that has it in its FROM clause, and so may lock its rows
+	alias     string     // its name there
 	locks     bool       // it has FOR UPDATE or a similar clause for all its relations
 	lockedOf  []string   // the names after OF in such a clause
 	xmin      bool       // it uses a column of that name without its table,
@@ -181,6 +191,9 @@ func (ts tokens) queries() (all []*query, xminOf map[string]bool) {
 				stack[len(stack)-1].outer = b.query
 			}
 		case t.isAny(")", "]"):
+			if b.query.within != nil && b.query.within == b.outer {
+				b.alias = ts.aliasAfter(i)
+			}
 			stack = stack[:max(1, len(stack)-1)]
 		case t.identifier() && t.text == "xmin" && !expected:
 			ts.noteXmin(i, b.query, xminOf)

@@ -62,6 +62,8 @@ type Work struct {
 	Opaque bool // it may run SQL that the text does not show
 
 	Executes, Prepares Name // by PreparedOf; 0: none. The rest of a PREPARE is that of the prepared statement.
+	Deallocates        Name // likewise
+	DeallocatesAll     bool
 
 	Snapshot     bool      // it needs one
 	Begins, Ends bool      // a transaction block; both: AND CHAIN
@@ -69,6 +71,7 @@ type Work struct {
 	Isolation    Isolation // that it gives its transaction
 
 	SetsPath      bool // it may change what a name without its schema stands for
+	MakesView     bool // it creates a temporary view, which may hide a table and read others
 	SetsIsolation bool // it may change default_transaction_isolation
 	Resets        bool // it may undo these
 }
@@ -113,6 +116,11 @@ func (w *Work) control(s tokens) {
 		w.Isolation = s.isolation()
 	case first.is("prepare") && s.has("as"):
 		w.Prepares, w.Snapshot = PreparedOf(s[1].text), true
+	case first.isAny("deallocate", "discard"):
+		last := s[len(s)-1]
+		if w.Snapshot, w.DeallocatesAll = true, last.is("all"); first.is("deallocate") {
+			w.Deallocates = PreparedOf(last.text)
+		}
 	default:
 		w.Snapshot = !first.isAny("set", "reset", "show", "savepoint", "release", "lock", "listen", "unlisten", "notify", "fetch", "move", "checkpoint")
 	}
@@ -148,7 +156,9 @@ func (w *Work) readBody(language, body string, depth int) {
 // read takes a statement, or a clause of PL/pgSQL.
 func (w *Work) read(s tokens, procedural bool, depth int) {
 	w.Opaque = w.Opaque || slices.ContainsFunc(s, func(t token) bool { return t.escaped && t.kind == quoted })
-	w.SetsPath = w.SetsPath || s.makesTemporary()
+	if s.makesTemporary() {
+		w.SetsPath, w.MakesView = true, w.MakesView || s.has("view")
+	}
 	from := len(w.Uses)
 	doubtful := s[0].is("explain") && !s.has("analyze") && !s.has("analyse")
 	switch first := s[0]; {
@@ -164,6 +174,10 @@ func (w *Work) read(s tokens, procedural bool, depth int) {
 		s = s.afterAs()
 	case first.is("create") && (s[:min(len(s), 4)].has("table") || s.at(1).is("materialized")):
 		s, doubtful = s.afterAs(), true
+	case first.is("refresh") && s.at(1).is("materialized"): // the query may read other shards through views and routines
+		w.Opaque = true
+	case first.is("alter") && s.at(1).is("table"):
+		s, doubtful = s.columnValues(), true
 	case procedural && s.has("=") && !first.isAny("create", "alter"): // a variable may have the name of a command
 	case first.isAny("create", "alter", "drop", "grant", "revoke", "comment", "security", "lock", "fetch", "move", "analyze", "vacuum", "reindex", "cluster", "import"):
 		return
@@ -191,6 +205,16 @@ func (ts tokens) afterAs() tokens {
 		if ts[i].is("(") {
 			i = ts.closing(i)
 		} else if ts[i].is("as") {
+			return ts[i+1:]
+		}
+	}
+	return nil
+}
+
+// columnValues returns the part of an ALTER TABLE that may compute the values of a column; nil: it has none.
+func (ts tokens) columnValues() tokens {
+	for i, t := range ts {
+		if t.is("default") && !ts.at(i-1).is("set") || t.is("using") && ts[:i].has("type") {
 			return ts[i+1:]
 		}
 	}
@@ -322,7 +346,9 @@ func (ts tokens) writes() (all Action) {
 	return all
 }
 
-func (q *query) locksAll() bool { return q != nil && (q.locks || q.within.locksAll()) }
+func (q *query) locksAll() bool {
+	return q.locks || q.within != nil && (q.within.locksAll() || slices.Contains(q.within.lockedOf, q.alias))
+}
 
 // target takes the relation of a command, whose name begins at an index.
 func (w *Work) target(s tokens, i int, how Action) {

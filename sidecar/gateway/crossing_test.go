@@ -50,7 +50,7 @@ func TestRequestsThatCrossShards(t *testing.T) {
 	for _, part := range []struct {
 		name string
 		run  func()
-	}{{"generated", s.generated}, {"statements", s.statements}, {"settings", s.settings}, {"isolation", s.isolation}, {"changes", s.schemaChanges}} {
+	}{{"generated", s.generated}, {"statements", s.statements}, {"names", s.reusedNames}, {"settings", s.settings}, {"isolation", s.isolation}, {"changes", s.schemaChanges}} {
 		t.Run(part.name, func(t *testing.T) { s.t = t; part.run() })
 	}
 }
@@ -190,6 +190,8 @@ func (s *crossingScene) statements() {
 		"CREATE TRIGGER counted AFTER DELETE ON eu.items REFERENCING OLD TABLE gone EXECUTE FUNCTION eu.count_items()",
 		"CREATE VIEW joined AS SELECT o.id FROM eu.orders o, accounts", "CREATE VIEW filtered AS SELECT id FROM eu.orders WHERE id IN (TABLE accounts)",
 		"CREATE FUNCTION assembled(name text) RETURNS void LANGUAGE plpgsql AS $$BEGIN EXECUTE 'TABLE ' || name; END$$",
+		"CREATE FUNCTION abs(text) RETURNS int LANGUAGE sql AS 'TABLE accounts FOR UPDATE'",
+		"CREATE MATERIALIZED VIEW eu.stored AS TABLE filtered",
 		"CREATE FUNCTION definer() RETURNS text LANGUAGE sql SECURITY DEFINER AS 'TABLE t'")
 	client := s.writer("r2", "")
 	s.expect(client, stays, "SELECT 1", "SELECT count(*), now() FROM pg_class", "SELECT accounts FROM orders accounts FOR UPDATE", "INSERT INTO orders (id) VALUES (1)",
@@ -199,12 +201,14 @@ func (s *crossingScene) statements() {
 		"BEGIN; CREATE VIEW later AS SELECT FROM accounts FOR UPDATE; ROLLBACK")
 	s.expect(client, "main", "UPDATE orders SET id = 1 FROM accounts", "DELETE FROM eu_sales USING t, accounts", "MERGE INTO orders USING accounts ON false WHEN MATCHED THEN DELETE",
 		"INSERT INTO items SELECT id FROM accounts", "COPY accounts TO STDOUT", "DELETE FROM items", "DELETE FROM orders", "BEGIN; CREATE TABLE eu.copied AS TABLE accounts; ROLLBACK",
+		"SELECT FROM (TABLE orders) o, (TABLE accounts) a FOR UPDATE OF o", "BEGIN; ALTER TABLE orders ADD n int DEFAULT abs(1); ROLLBACK",
 		"SELECT FROM orders o, accounts FOR UPDATE OF o", "SELECT FROM orders WHERE id IN (TABLE accounts) FOR UPDATE", "SELECT FROM filtered FOR UPDATE",
 		"EXPLAIN SELECT FROM accounts FOR UPDATE", "SELECT (WITH accounts AS (SELECT 1) TABLE accounts), (TABLE accounts)", strings.Repeat(" ", 1<<20)+"TABLE accounts")
 	s.expect(client, "us", "TABLE sales", "UPDATE sales SET n = 1", "SELECT FROM sales WHERE region = 'eu' FOR UPDATE", "TABLE guarded")
 	s.expect(client, "main+us", "SELECT FROM accounts, us.t", "SELECT definer()")
-	s.expect(client, waitsAll, "SELECT assembled('t')", "SELECT query_to_xml('TABLE t', true, true, '')", `TABLE U&"\0074"`)
-	s.expect(client, refused, "SELECT FROM orders, accounts FOR KEY SHARE", "SELECT FROM (TABLE accounts) a FOR UPDATE", "(SELECT FROM accounts) FOR UPDATE", "EXECUTE locking",
+	s.expect(client, waitsAll, "SELECT assembled('t')", "REFRESH MATERIALIZED VIEW stored", "SELECT query_to_xml('TABLE t', true, true, '')", `TABLE U&"\0074"`)
+	s.expect(client, refused, "SELECT FROM orders, accounts FOR KEY SHARE", "SELECT FROM (TABLE accounts) a FOR UPDATE", "SELECT FROM orders, ((TABLE accounts)) AS a FOR UPDATE OF a",
+		"SELECT FROM orders JOIN LATERAL (SELECT FROM (TABLE accounts) b) a ON true FOR SHARE OF orders, a", "(SELECT FROM accounts) FOR UPDATE", "EXECUTE locking",
 		"SELECT FROM us.parted FOR UPDATE", "SELECT FROM joined FOR UPDATE", "WITH l AS (SELECT FROM accounts FOR UPDATE SKIP LOCKED) TABLE l")
 
 	s.expect(client, stays, "BEGIN")
@@ -214,6 +218,27 @@ func (s *crossingScene) statements() {
 	}
 	s.expect(client, stays, "ROLLBACK", "CREATE TEMP TABLE own ()", "TABLE own", "CREATE TEMP TABLE accounts ()")
 	s.expect(client, "main", "SELECT FROM accounts FOR UPDATE")
+}
+
+// reusedNames has statements and tables whose names have come to stand for something else.
+func (s *crossingScene) reusedNames() {
+	client := s.writer("r2", "")
+	s.expect(client, stays, "PREPARE x AS TABLE us.t")
+	if got, _ := client.ask("PREPARE x AS SELECT 1"); codeIn(got) != "42P05" {
+		s.t.Fatalf("a second PREPARE answers %q", got)
+	}
+	s.expect(client, waitsAll, "EXECUTE x")
+	s.expect(client, stays, "DEALLOCATE x", "PREPARE x AS SELECT 1", "EXECUTE x")
+	s.expect(client, "us", "DEALLOCATE ALL; PREPARE x AS TABLE us.t; EXECUTE x", "EXECUTE x")
+	again := []pgproto3.FrontendMessage{&pgproto3.Close{ObjectType: 'S', Name: "x"}, &pgproto3.Parse{Name: "x", Query: "TABLE accounts"},
+		&pgproto3.Bind{PreparedStatement: "x"}, &pgproto3.Execute{}, &pgproto3.Sync{}}
+	if got := s.outcome(client, again...); got != "main" {
+		s.t.Errorf("a statement that was closed and prepared again has the outcome %q", got)
+	}
+
+	s.expect(client, stays, "TABLE orders", "CREATE TEMP VIEW orders AS TABLE us.t")
+	s.expect(client, waitsAll, "TABLE orders")
+	s.expect(client, stays, "TABLE t")
 }
 
 func (s *crossingScene) settings() {
@@ -256,6 +281,16 @@ func (s *crossingScene) isolation() {
 	s.expect(client, stays, "BEGIN", "SET LOCAL search_path = eu, public", "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
 	s.expect(client, waitsAll, "TABLE t")
 	s.expect(client, stays, "TABLE accounts", "COMMIT")
+
+	// So does one that no Sync follows.
+	repeatable := s.writer("r2", "default_transaction_isolation=repeatable%20read")
+	s.expect(repeatable, stays, "TABLE t")
+	repeatable.send(&pgproto3.Parse{Query: "TABLE t"}, &pgproto3.Bind{}, &pgproto3.Execute{}, &pgproto3.Flush{})
+	eventually.True(s.t, time.Minute, "a request without a Sync waits for all shards", func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return slices.Contains(s.looks, "r2:")
+	})
 }
 
 // schemaChanges has objects that are newer than the survey, and a fold.

@@ -7,6 +7,7 @@ import (
 	"hash/maphash"
 	"iter"
 	"maps"
+	"reflect"
 	"slices"
 
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -26,6 +27,9 @@ const (
 
 // unreadable stands for a statement of which nothing is known.
 var unreadable = []sqltext.Work{{Opaque: true, Snapshot: true}}
+
+// unnamed is the statement that each Parse without a name replaces.
+var unnamed = sqltext.PreparedOf("")
 
 // Client is what a Session asks of the tracker.
 type Client interface {
@@ -73,6 +77,7 @@ type pass struct {
 	world    World
 	at       *standing
 	parsed   map[sqltext.Name][]sqltext.Work
+	cleared  bool // the look ahead has passed a DEALLOCATE ALL
 	plan     Plan
 	mayAsk   bool
 	begun    bool // a statement has been read
@@ -90,6 +95,9 @@ func (s *Session) Plan(world World, messages iter.Seq[tracker.Message]) Plan {
 	p := pass{Session: s, world: world, at: &at, assuming: true, mayAsk: !at.block || at.snapshot}
 	for m := range messages {
 		p.message(m)
+	}
+	if at.keepsSnapshot() && !at.block && !s.standing.snapshot { // without a Sync, later requests continue the transaction
+		p.plan.Repeatable, p.plan.All = true, true
 	}
 	p.plan.Asks = p.mayAsk && (p.plan.Asks || p.begun && !s.standing.usual.known && !s.standing.block)
 	slices.Sort(p.plan.Logs)
@@ -139,8 +147,8 @@ func (p *pass) message(m tracker.Message) {
 	case pgwire.Bind:
 		p.run(p.statement(sqltext.PreparedOf(string(second)), second))
 	case pgwire.Close:
-		if name, statement := bytes.CutPrefix(first, []byte("S")); statement && !p.assuming {
-			delete(p.prepared, sqltext.PreparedOf(string(name)))
+		if name, statement := bytes.CutPrefix(first, []byte("S")); statement {
+			p.forget(sqltext.PreparedOf(string(name)))
 		}
 	case pgwire.FunctionCall:
 		p.run([]sqltext.Work{{Snapshot: true, SetsPath: true, Opaque: len(m.Body) < 4 || binary.BigEndian.Uint32(m.Body) >= tracker.FirstOwnOID}})
@@ -166,7 +174,35 @@ func (s *Session) works(text []byte, cut bool) []sqltext.Work {
 	return works
 }
 
+// prepare takes a new statement. If its name is in use, either this attempt or the earlier one has failed.
 func (p *pass) prepare(name sqltext.Name, works []sqltext.Work) {
+	earlier, ahead := p.parsed[name]
+	if !ahead && !p.cleared {
+		earlier = p.prepared[name]
+	}
+	if name != unnamed && earlier != nil && !reflect.DeepEqual(earlier, works) {
+		works = unreadable
+	}
+	p.store(name, works)
+}
+
+func (p *pass) forget(name sqltext.Name) {
+	if p.assuming {
+		p.store(name, nil)
+	} else {
+		delete(p.prepared, name)
+	}
+}
+
+func (p *pass) forgetAll() {
+	if p.assuming {
+		p.parsed, p.cleared = nil, true
+	} else {
+		clear(p.prepared)
+	}
+}
+
+func (p *pass) store(name sqltext.Name, works []sqltext.Work) {
 	if p.assuming {
 		if p.parsed == nil {
 			p.parsed = map[sqltext.Name][]sqltext.Work{}
@@ -224,6 +260,11 @@ func (p *pass) run(works []sqltext.Work) {
 				p.perform(&prepared)
 			}
 		}
+		if work.DeallocatesAll {
+			p.forgetAll()
+		} else if work.Deallocates != 0 {
+			p.forget(work.Deallocates)
+		}
 		p.at.finish(work)
 	}
 }
@@ -246,6 +287,7 @@ func (p *pass) perform(work *sqltext.Work) {
 	p.plan.Asks = p.plan.Asks || w.guessed
 	p.at.path.change(w.setsPath || w.opaque)
 	p.at.usual.change(w.setsIsolation)
+	p.at.views = p.at.views || w.makesView
 	p.moved = p.moved || w.setsPath || w.opaque
 }
 
@@ -259,7 +301,7 @@ func (p *pass) follow(work *sqltext.Work) (*walk, offence) {
 	alone := *work
 	alone.Resets = false // standing.finish knows whether there is something to reset
 	for {
-		w := &walk{World: p.world, serializable: p.at.level == sqltext.Serializable, session: known}
+		w := &walk{World: p.world, serializable: p.at.level == sqltext.Serializable, session: known, views: p.at.views}
 		offence := w.work(&alone, visit{path: known, own: true})
 		if known == nil || !w.setsPath {
 			w.guessed = w.guessed && !w.setsPath && !p.moved

@@ -17,6 +17,7 @@ type standing struct {
 
 	path, usual setting           // search_path, and default_transaction_isolation
 	usualLevel  sqltext.Isolation // the value of the second
+	views       bool              // the session may have temporary ones
 }
 
 // setting is what is known of one that the server has to be asked for.
@@ -37,6 +38,11 @@ func (s *standing) learn() { s.path.known, s.usual.known = true, true }
 // fixed reports whether no wait can change what the transaction sees.
 func (s *standing) fixed() bool { return s.awaited && s.level == sqltext.RepeatableRead }
 
+// keepsSnapshot reports whether the transaction may have taken the snapshot with which its later statements read other shards.
+func (s *standing) keepsSnapshot() bool {
+	return s.snapshot && (s.level == sqltext.RepeatableRead || s.level == 0)
+}
+
 // begin takes the beginning of a statement. It reports whether that may fix the snapshot of later requests.
 // A SERIALIZABLE transaction cannot read other shards.
 func (s *standing) begin(work *sqltext.Work) (repeatable bool) {
@@ -44,7 +50,7 @@ func (s *standing) begin(work *sqltext.Work) (repeatable bool) {
 		s.level = s.usualLevel
 	}
 	s.open, s.block, s.snapshot, s.level = true, s.block || work.Begins, s.snapshot || work.Snapshot, cmp.Or(work.Isolation, s.level)
-	repeatable = s.block && s.snapshot && !s.awaited && (s.level == sqltext.RepeatableRead || s.level == 0)
+	repeatable = s.block && !s.awaited && s.keepsSnapshot()
 	s.awaited = s.awaited || repeatable
 	return repeatable
 }

@@ -21,6 +21,7 @@ type walk struct {
 	World
 	serializable bool
 	session      *path // nil: it is not known
+	views        bool  // the session may have temporary ones
 
 	logs          []string // beside the session's own
 	unknown       bool     // it names an object that the Map lacks
@@ -28,6 +29,7 @@ type walk struct {
 	guessed       bool // the session's path could have told more
 	setsPath      bool
 	setsIsolation bool
+	makesView     bool
 
 	seen map[visit]offence
 }
@@ -66,7 +68,7 @@ func unless(doubtful bool, o offence) offence {
 
 // work follows a statement or a body. from has the path that applies to it.
 func (w *walk) work(work *sqltext.Work, from visit) (o offence) {
-	w.opaque, w.setsIsolation = w.opaque || work.Opaque, w.setsIsolation || work.SetsIsolation
+	w.opaque, w.setsIsolation, w.makesView = w.opaque || work.Opaque, w.setsIsolation || work.SetsIsolation, w.makesView || work.MakesView
 	if w.setsPath = w.setsPath || work.SetsPath || work.Resets; work.SetsPath && !from.own {
 		from.path = nil
 	}
@@ -87,13 +89,16 @@ func (w *walk) use(use sqltext.Use, from visit) offence {
 	}
 	found := objects.find(use, from.path)
 	var plain, temporary bool
-	if use.Schema == 0 && use.How != sqltext.Runs && w.session != nil {
-		plain, temporary = w.session.temporary[use.Name]
+	if use.Schema == 0 && use.How != sqltext.Runs {
+		if temporary = w.views || w.makesView; w.session != nil {
+			plain, temporary = w.session.temporary[use.Name]
+		}
 	}
 	unknown := temporary && !plain || len(found) == 0 && !use.Optional && !temporary && (use.Schema != 0 || !known[use.Name])
 	w.unknown = w.unknown || unknown
 	logs := len(w.logs)
-	all := agreement{spared: temporary}
+	builtIn := use.How == sqltext.Runs && use.Schema == 0 && known[use.Name] // the server may choose its own function of that name
+	all := agreement{spared: temporary || builtIn}
 	for _, one := range found {
 		all.add(w.visit(one, use.How, from))
 	}
