@@ -185,7 +185,8 @@ func TestChangeOfRecipient(t *testing.T) {
 	f := newFixture(t)
 	before := f.image(0)
 	f.log(0, 5)
-	key := must(age.GenerateHybridIdentity())
+	//lint:ignore SA1019 Existing clusters have such keys.
+	key := must(age.GenerateX25519Identity())
 	if f.ForOtherRecipients(&before) {
 		t.Error("an image is due at once")
 	}
