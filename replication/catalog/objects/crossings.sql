@@ -107,9 +107,9 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
         ELSE format('%s joins %s (shard %s) and %s (shard %s)', what, one, coalesce(shard, quorate.shard()), other, coalesce(other_shard, quorate.shard())) END
 $$;
 
--- crossing lists all that keeps shards from having logs of their own.
+-- crossing lists all that keeps shards from having logs of their own. A view that is replaced must keep its columns' collations.
 CREATE OR REPLACE VIEW quorate.crossing AS
-    SELECT c.what, c.one::text AS one, c.shard, c.other::text AS other, c.other_shard FROM quorate.crossings(quorate.all_relations()) c;
+    SELECT c.what COLLATE "C" AS what, c.one::text AS one, c.shard, c.other::text AS other, c.other_shard FROM quorate.crossings(quorate.all_relations()) c;
 
 -- refuse_crossings refuses a command after which some relations would join a shard that has a log of its own with another. What joins a
 -- folded shard passes its gate, so that an unfold waits for this transaction, and then finds it.

@@ -48,7 +48,7 @@ DROP FUNCTION IF EXISTS
     quorate.restore_marks(text[], text[]), quorate.run_with_loans(oid, text, text), quorate.send_relations(boolean),
     quorate.sends_unreported_in(name), quorate.set_exempt(oid[], boolean), quorate.settings_of_calls(text), quorate.shows_time(text),
     quorate.slow_down(integer), quorate.snapshot_may_hide_draws(oid[]), quorate.take_names(), quorate.told_id(), quorate.varying(pg_node_tree), quorate.varying_conversions(),
-    quorate.varying_text(text), quorate.varying_using(text), quorate.watch_drops(), quorate.watch_long_commands(), quorate.watch_types(),
+    quorate.varying_text(text), quorate.varying_using(text), quorate.was_drawn_from(regclass), quorate.watch_drops(), quorate.watch_long_commands(), quorate.watch_types(),
     quorate.whole_row_clause(name, oid), quorate.with_fixed_times(text, text, oid[]), quorate.with_temporary_functions(text),
     quorate.write_report(oid, text, text), quorate_fence.announce(), quorate_fence.announce_changes(),
     quorate_fence.report_generated(oid, record, boolean);
