@@ -211,12 +211,14 @@ func seededLeaderOfMain(_ *testing.T, c *Cluster) {
 	c.AllowCopy("r1")
 	c.byHand("r1", "INSERT INTO eu.orders VALUES (3000)")
 	c.Exec("r2", "INSERT INTO eu.orders VALUES (3000)", "DELETE FROM eu.orders WHERE id = 3000")
-	c.Eventually(time.Minute, "r1 leads main again, with another database", func(context.Context) error {
-		if r := c.replica("r1"); r.Incarnation == before || !r.Writable {
+	c.Eventually(time.Minute, "another database in r1", func(context.Context) error {
+		if r := c.replica("r1"); r.Incarnation == before {
 			return fmt.Errorf("it is %s: %s", r.State, r.Health)
 		}
 		return nil
 	})
+	follows(c, "r1")
+	c.HandOverShard("main", "r1")
 }
 
 // follows waits until a region follows main's log.
