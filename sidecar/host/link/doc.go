@@ -7,7 +7,8 @@
 //   - Every address of a name is tried within one attempt, also if the first ones drop packets.
 //   - The kernel holds little that it has not sent yet. So a short message can pass a long one on the same connection.
 //   - Connections use BBR where the kernel lets them. The kernel alone decides how fast they send.
-//   - BBR is restarted only on a connection where no bytes have waited for the link for three seconds.
+//   - BBR is restarted only on a connection where no bytes have waited for the link for three seconds, or where they wait
+//     while it sends at less than half the rate that it has lately carried.
 //
 // No promise about data depends on the figures of this package.
 package link

@@ -27,7 +27,7 @@ const (
 // Every ten seconds, BBR lets only four packets be in flight for 0.2 s, to measure the round trip without its own queue. Small
 // commits make no queue, but on a long link more than four are in flight, and the others then wait for a whole round trip.
 // A restart begins the ten seconds again, and keeps the window. A connection that fills its link is left alone, because it
-// needs both that measurement and what BBR has learned of the rate.
+// needs both that measurement and what BBR has learned of the rate, unless that rate has just fallen: see fall.go.
 //
 // Writers do the work, so a silent connection needs no timer.
 type restartingConn struct {
@@ -65,6 +65,7 @@ func (c *restartingConn) look() *unix.TCPInfo {
 type restartSchedule struct {
 	looked    time.Time
 	calmSince time.Time // the last restart, or the last look that found bytes waiting
+	fall      fall
 }
 
 // isDue reports whether to restart now. It calls look at most every lookEvery.
@@ -74,6 +75,10 @@ func (s *restartSchedule) isDue(now time.Time, look func() *unix.TCPInfo) bool {
 	}
 	s.looked = now
 	info := look()
+	if info != nil && s.fall.isDue(now, info) {
+		s.calmSince = now
+		return true
+	}
 	if info == nil || info.Notsent_bytes > 0 {
 		s.calmSince = now
 		return false
