@@ -97,7 +97,7 @@ func TestLoadAsFurther(t *testing.T) {
 	target := postgrestest.Connect(t, server, "copy")
 	const guard = "SELECT (SELECT count(*) FROM pg_event_trigger) || ' ' || count(*) FROM pg_proc WHERE proname LIKE 'quorate%'"
 	for _, c := range []struct{ query, atSource, atTarget string }{
-		{guard, "2 2", "0 0"},
+		{guard, "2 9", "0 0"}, // the functions of the two triggers, and the originals of those that create large objects
 		{"SELECT count(DISTINCT v) || ' ' || nextval('item_id_seq') FROM item", "60000 60001", "60000 60001"},
 		{"SELECT concat_ws(' ', datdba::regrole, datconnlimit, has_database_privilege('public', oid, 'CONNECT')) FROM pg_database WHERE datname = current_database()", "shopkeeper 7 f", "shopkeeper 7 f"},
 		{`SELECT string_agg(setconfig::text, ' ' ORDER BY setrole) FROM pg_db_role_setting
