@@ -18,8 +18,11 @@ import (
 	"quorate/deploy/sandbox"
 )
 
-// memoryOfFeed is the manual's addition to memoryLoadMax, in MiB.
-const memoryOfFeed = 128
+// The additions of the manual to memoryLoadMax, in MiB.
+const (
+	memoryOfFeed    = 128
+	memoryOfSession = 1.0 / 16
+)
 
 var cappedCases = flag.String("memory-cases", "", "part memorycap: only the cases whose name matches")
 
@@ -43,7 +46,7 @@ func (b *bench) memoryCap(ctx context.Context) error {
 		{"16_databases", memoryLoadMax, false, writeInDatabases},
 		{"stalled_slot", memoryLoadMax, false, stallSlot},
 		{"stalled_feed", memoryLoadMax + memoryOfFeed, true, stallFeed},
-		{"2000_clients", memoryLoadMax, false, reconnectCrowd},
+		{"2000_clients", memoryLoadMax + crowdClients*memoryOfSession, false, reconnectCrowd},
 	} {
 		if !only.MatchString(c.name) {
 			continue
