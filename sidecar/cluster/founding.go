@@ -125,6 +125,9 @@ func (m *Member) attempt(ctx context.Context, id *Identity) (waiting string, err
 		return "", mismatch
 	}
 	if id == nil {
+		if now, _ := m.Current(); now != nil { // the cluster was created during the probes, with this region
+			return "", nil
+		}
 		if problem := m.otherDatabase(regions, probes); problem != "" {
 			return problem, nil
 		}

@@ -182,6 +182,9 @@ func TestWhatCannotBecomeAClusterIsRefused(t *testing.T) {
 				t.Errorf("r%d: origin %q, %v", i+1, ids[i].Origin, errs[i])
 			}
 		}
+		if _, err := all[1].member.attempt(t.Context(), nil); err != nil {
+			t.Errorf("an attempt that began before the origin had its identity: %v", err)
+		}
 	})
 	for _, tc := range []struct {
 		name   string
