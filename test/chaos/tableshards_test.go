@@ -7,7 +7,7 @@ var mutantsOfShards = []mutant{
 		breaks: "main's leader changes the schema of a shard that has a log of its own",
 		objects: []edit{
 			{"shards", "quorate.reached(tag) r GROUP BY", "quorate.reached(tag) r WHERE false GROUP BY"},
-			{"shards", "GROUP BY s.name, s.apart ORDER BY", "WHERE false GROUP BY s.name, s.apart ORDER BY"},
+			{"shards", "u) r (shard, apart, object)", "u) r (shard, apart, object) WHERE false"},
 		},
 		tests: []string{"replication/catalog TestShards/ddl_of_two_leaders"},
 	},
