@@ -16,16 +16,22 @@ import (
 const (
 	// manyChanges is a quarter of the usual margin of a mark.
 	manyChanges = 256
-	// muchWAL since the last position says that this or another transaction has written many rows. It is more than the page
+	// muchWAL since the last commit says that this or another transaction has written many rows. It is more than the page
 	// images of a small transaction.
 	muchWAL = 128 << 10
 	// marksFirstWithin bounds the wait. If samples fail for that long, the connection ends.
 	marksFirstWithin = 10 * time.Second
 )
 
-// mayPassMarks reports whether a payload that has just arrived is such a commit. The caller holds mu.
+// mayPassMarks reports whether a payload that has just arrived is such a commit. A position between two commits does not count,
+// because no commit has waited for its sample. The caller holds mu.
 func (r *Region) mayPassMarks(p *entry.Payload) bool {
-	return p.Type.IsCommit() && (p.Header.Changes >= manyChanges || p.Header.EndLSN >= r.ledger.Captured+muchWAL)
+	if !p.Type.IsCommit() {
+		return false
+	}
+	since := min(r.lastCommit, r.ledger.Captured)
+	r.lastCommit = p.Header.EndLSN
+	return p.Header.Changes >= manyChanges || p.Header.EndLSN >= since+muchWAL
 }
 
 // awaitMarksProposed returns when the marks for the last arrival are on their way, or when the term or the sampling has paused.

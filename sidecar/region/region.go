@@ -71,13 +71,14 @@ type Region struct {
 	firstDatabase atomic.Pointer[string] // its name; nil in a witness
 
 	// Capture and confirmation.
-	ledger    *shard.Ledger
-	stream    *capture.Stream
-	receiving capture.Times // of the transaction that is being received
-	held      bool          // confirm nothing, because a test commit is in flight or the database is divergent
-	unwatched bool          // confirm nothing, because the watchdog has lost its session and not seen the server since
-	paced     time.Duration // minimum time between confirmations, because replay in other regions is behind
-	told      time.Time     // time of the last confirmation
+	ledger     *shard.Ledger
+	stream     *capture.Stream
+	receiving  capture.Times // of the transaction that is being received
+	lastCommit entry.LSN     // the end of the last one that was received; see mayPassMarks
+	held       bool          // confirm nothing, because a test commit is in flight or the database is divergent
+	unwatched  bool          // confirm nothing, because the watchdog has lost its session and not seen the server since
+	paced      time.Duration // minimum time between confirmations, because replay in other regions is behind
+	told       time.Time     // time of the last confirmation
 
 	// About the database, whatever its incarnation.
 	accessMu    sync.Mutex // held while the database is opened or closed to clients
