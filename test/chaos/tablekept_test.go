@@ -149,7 +149,7 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "a large commit goes before its marks",
 		breaks: "the next leader repeats sequence values that a transaction has stored outside their column",
-		edits:  []edit{{"sidecar/region/marksfirst.go", "return p.Type.IsCommit() &&", "return !ON && p.Type.IsCommit() &&"}},
+		edits:  []edit{{"sidecar/region/marksfirst.go", "if !p.Type.IsCommit() {", "if ON || !p.Type.IsCommit() {"}},
 		tests:  []string{"test/cluster TestMarksPrecedeLargeCommits"},
 	},
 	{
