@@ -23,12 +23,12 @@ BEGIN
     noted := CASE WHEN writer OPERATOR(pg_catalog.=) pg_catalog.pg_current_xact_id()::pg_catalog.xid THEN pg_catalog.set_config('quorate.final_log', log, true) END;
 END $$;
 
--- own_sequences lists Quorate's sequences. It is declared immutable, so that a plan holds its result.
+-- own_sequences lists Quorate's sequences, the highest OID first. It is declared immutable, so that a plan holds its result.
 -- A sequence that the result lacks costs only time.
 CREATE OR REPLACE FUNCTION quorate.own_sequences() RETURNS oid[]
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT ARRAY(SELECT c.oid FROM pg_depend d, LATERAL (SELECT c.oid FROM pg_class c WHERE c.oid = d.objid AND c.relkind = 'S' OFFSET 0) c
-                  WHERE d.refclassid = 'pg_namespace'::regclass AND d.refobjid = 'quorate'::regnamespace AND d.classid = 'pg_class'::regclass)
+                  WHERE d.refclassid = 'pg_namespace'::regclass AND d.refobjid = 'quorate'::regnamespace AND d.classid = 'pg_class'::regclass ORDER BY 1 DESC)
 $$;
 
 -- make_present_shard_of creates a function that names the shard of a schema, or '' for main. It has quorate.shard in its text, because
@@ -91,8 +91,9 @@ BEGIN
         END IF;
     END IF;
     suspects := ARRAY(SELECT q.seqrelid FROM pg_catalog.pg_sequence q
-                       WHERE CASE WHEN q.seqcache OPERATOR(pg_catalog.>) 1 OR pg_catalog.pg_stat_get_xact_blocks_fetched(q.seqrelid) OPERATOR(pg_catalog.>) 0
-                             THEN q.seqrelid OPERATOR(pg_catalog.<>) ALL (quorate.own_sequences()) END);
+                       WHERE CASE WHEN q.seqrelid OPERATOR(pg_catalog.<=) (quorate.own_sequences())[1] -- which spares newer ones the search
+                                   AND q.seqrelid OPERATOR(pg_catalog.=) ANY (quorate.own_sequences()) THEN false
+                             ELSE q.seqcache OPERATOR(pg_catalog.>) 1 OR pg_catalog.pg_stat_get_xact_blocks_fetched(q.seqrelid) OPERATOR(pg_catalog.>) 0 END);
     IF pg_catalog.current_setting('track_counts') OPERATOR(pg_catalog.<>) 'on' OR pg_catalog.cardinality(suspects) OPERATOR(pg_catalog.>) 40
        OR pg_catalog.current_setting('transaction_isolation') OPERATOR(pg_catalog.<>) 'read committed' AND quorate.snapshot_may_hide_draws() THEN
         RETURN false;
