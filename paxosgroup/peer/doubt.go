@@ -59,7 +59,14 @@ func (d *Doubt) Pass(msgs []paxosgroup.Message) []paxosgroup.Message {
 	if d.over.Load() {
 		return msgs
 	}
-	return slices.DeleteFunc(slices.Clone(msgs), counts)
+	passed := slices.DeleteFunc(slices.Clone(msgs), counts)
+	for i := range passed {
+		// Missing entries must not come in Accepts. Without answers, the leader's window for these stays closed.
+		if passed[i].Kind == paxosgroup.MsgFetch {
+			passed[i].Granted = false
+		}
+	}
+	return passed
 }
 
 // counts reports whether a message could count towards a quorum, a lease or a
