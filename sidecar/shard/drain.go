@@ -89,7 +89,7 @@ func (tr *Transfers) handOverGently(ctx context.Context, how admin.TransferOptio
 		if tr.shard.group.Status().Role != paxosgroup.Leader || !tr.shard.cfg.Record().Drained(tr.shard.cfg.Region) {
 			return nil
 		}
-		pause, err := tr.Transfer(ctx, region.Name, drainedReason, how)
+		pause, err := tr.transferFor(ctx, cause, region.Name, drainedReason, how)
 		if err == nil {
 			tr.drained.Store(&sidecarpb.HandOverReply_Shard{Name: tr.shard.name, To: region.Name, PauseNs: int64(pause.Total)})
 		}

@@ -4,8 +4,10 @@ import (
 	"testing"
 
 	"quorate/paxosgroup"
+	"quorate/sidecar/cluster/succession"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/health"
+	"quorate/sidecar/status/liveness"
 )
 
 func TestARegionAtRiskCampaignsLate(t *testing.T) {
@@ -36,6 +38,19 @@ func TestLeadershipIsNotHandedBackToARegionAtRisk(t *testing.T) {
 		t.Error("a region that is at risk itself keeps the leadership")
 	}
 }
+
+// While a region is stalled, its answers do not show that it gave way. So it is chosen, and must be judged again when it is ready.
+func TestASuccessorIsJudgedByItsNewestAnswer(t *testing.T) {
+	main, _ := withShard()
+	recovering := admin.RegionStatus{Name: "other", Reachable: true, Healthy: true, State: admin.StateFollowing, Liveness: liveness.Recovering}
+	const rests = "other gave way for a stall not long ago"
+	for cause, want := range map[succession.Cause]string{succession.StandIn: rests, succession.HandBack: rests, succession.Drain: "", succession.Request: ""} {
+		if got := main.set.objection(cause, recovering); got != want {
+			t.Errorf("cause %d: %q, want %q", cause, got, want)
+		}
+	}
+}
+
 func TestARegionThatDiffersIsNotPreferred(t *testing.T) {
 	main, _ := withShard()
 	self := main.cfg.Region

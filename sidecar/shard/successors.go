@@ -102,6 +102,15 @@ func (set *Set) answered(r admin.RegionStatus) succession.Region {
 	return succession.Region{Name: r.Name, ID: r.ReplicaID, Applied: r.Applied, Handicaps: handicaps}
 }
 
+// objection says why a region's new answer rules it out as a successor; "" if it does not. An earlier answer may have
+// hidden that: a region that is still stalled does not say that it gave way.
+func (set *Set) objection(cause succession.Cause, r admin.RegionStatus) string {
+	if d := succession.Decide(cause, set.OwnHandicaps(), []succession.Region{set.answered(r)}); len(d.PassedOver) > 0 {
+		return d.Objections()
+	}
+	return ""
+}
+
 // AskVoters asks the other voters with a database what speaks against them as leaders.
 func (tr *Transfers) AskVoters(ctx context.Context) (others []succession.Region) {
 	for _, r := range tr.askVoters(ctx) {

@@ -65,12 +65,18 @@ func (tr *Transfers) Leader() string { return tr.shard.Leader() }
 // it takes writes; the answer is assumed to take half of the round trip. All regions log
 // why. It waits for open transactions until shortly before ctx ends, unless how says otherwise.
 func (tr *Transfers) Transfer(ctx context.Context, to, why string, how admin.TransferOptions) (admin.Pause, error) {
+	return tr.transferFor(ctx, succession.Request, to, why, how)
+}
+
+// transferFor is Transfer to a region that was chosen for a cause, by what it had answered earlier. The transfer
+// fails if the region's new answer rules it out.
+func (tr *Transfers) transferFor(ctx context.Context, cause succession.Cause, to, why string, how admin.TransferOptions) (admin.Pause, error) {
 	if tr.shard.cfg.Record().Drained(to) {
 		return admin.Pause{}, &admin.CannotLeadError{Region: to, Reason: "it is drained: run paxosctl member undrain " + to + " first"}
 	}
 	open := newOpenTransactions(ctx, tr.shard, how)
 	defer open.close()
-	h, err := tr.handInTurn(ctx, to, paxosgroup.Reason(why), open, how != admin.TransferOptions{})
+	h, err := tr.handInTurn(ctx, cause, to, paxosgroup.Reason(why), open, how != admin.TransferOptions{})
 	if err != nil && open.wait.Paused {
 		err = pausedError{err}
 	}
@@ -118,13 +124,13 @@ type pausedError struct{ error }
 func (e pausedError) Unwrap() error { return e.error }
 
 // handInTurn is handLeadership for a planned transfer. It starts over if another one goes first, or a transaction slips in.
-func (tr *Transfers) handInTurn(ctx context.Context, to string, why paxosgroup.Reason, open *openTransactions, urgent bool) (handedOver, error) {
+func (tr *Transfers) handInTurn(ctx context.Context, cause succession.Cause, to string, why paxosgroup.Reason, open *openTransactions, urgent bool) (handedOver, error) {
 	for ; ; urgent = false {
 		turn, done, err := tr.turns.take(ctx, urgent)
 		if err != nil {
 			return handedOver{}, fmt.Errorf("%w, because another transfer of shard %s has not ended", admin.ErrNotTransferred, tr.shard.name)
 		}
-		h, err := tr.handLeadership(ctx, turn, to, why, nearWithin, open)
+		h, err := tr.handLeadership(ctx, turn, cause, to, why, nearWithin, open)
 		overtaken := errors.Is(context.Cause(turn), errOvertaken)
 		done()
 		switch slipped := open.slippedIn(err); {
@@ -139,7 +145,7 @@ func (tr *Transfers) handInTurn(ctx context.Context, to string, why paxosgroup.R
 
 // handLeadership transfers leadership to a region, which may still have to open its database for writes. near is how long
 // that may take to get near before writes stop. The end of turn interrupts only the waits that precede the hand-over.
-func (tr *Transfers) handLeadership(ctx, turn context.Context, to string, why paxosgroup.Reason, near time.Duration, open *openTransactions) (handedOver, error) {
+func (tr *Transfers) handLeadership(ctx, turn context.Context, cause succession.Cause, to string, why paxosgroup.Reason, near time.Duration, open *openTransactions) (handedOver, error) {
 	st := tr.shard.group.Status()
 	if st.Role != paxosgroup.Leader {
 		return handedOver{}, &admin.NotLeaderError{Leader: tr.shard.Leader()}
@@ -154,7 +160,7 @@ func (tr *Transfers) handLeadership(ctx, turn context.Context, to string, why pa
 		})
 		return answer
 	}, near)
-	if reason = cmp.Or(reason, voteless(answer, tr.shard.group.Status().Membership)); reason != "" {
+	if reason = cmp.Or(reason, voteless(answer, tr.shard.group.Status().Membership), tr.shard.set.objection(cause, answer)); reason != "" {
 		return handedOver{}, tr.cannotLead(answer, reason)
 	}
 	latest := keepAsking(ctx, func(ctx context.Context) fanout.Answers[admin.RegionStatus] {
@@ -364,7 +370,7 @@ func (tr *Transfers) transferToAny(ctx context.Context, cause succession.Cause, 
 		if ctx.Err() != nil {
 			return false
 		}
-		_, err := tr.handLeadership(ctx, ctx, region.Name, why, 0, &openTransactions{shard: tr.shard, force: true})
+		_, err := tr.handLeadership(ctx, ctx, cause, region.Name, why, 0, &openTransactions{shard: tr.shard, force: true})
 		if err == nil {
 			return true
 		}
@@ -389,7 +395,7 @@ func (tr *Transfers) StepAside(ctx context.Context, among paxosgroup.Membership,
 		if !tr.shard.Snapshot().Writable || gently.Err() != nil {
 			break
 		}
-		_, err := tr.Transfer(gently, region.Name, string(why), admin.TransferOptions{})
+		_, err := tr.transferFor(gently, succession.Departure, region.Name, string(why), admin.TransferOptions{})
 		if err == nil || tr.shard.group.Status().Role != paxosgroup.Leader {
 			return true
 		}

@@ -24,6 +24,7 @@ const (
 	HandBack                   // the preferred region has caught up
 	Backlog                    // it was elected, and still applies the log
 	SlowPromotion              // it was elected, and a step of its promotion does not end
+	Request                    // an operator has named the successor
 	causes                     // their number
 )
 
@@ -63,6 +64,7 @@ var policies = [causes]policy{
 	HandBack:      {barred: Silent | Differs | Drained | Newer | Resting, worse: AtRisk, planned: true, prefers: true},
 	Backlog:       {barred: Silent | Unable | Behind, worse: Differs | Newer | AtRisk, prefers: true},
 	SlowPromotion: {barred: Silent | Unable | Behind | Slow, worse: Differs | Newer | AtRisk, prefers: true},
+	Request:       {barred: Silent | Drained, planned: true},
 }
 
 // Decision says whether a leader gives way, and to whom.

@@ -39,6 +39,7 @@ var outcomes = [causes]string{
 	HandBack:      "stay    last last   stay   stay  stay    first  stay    stay",
 	Backlog:       "last    last stay   stay   stay  last    stay   stay    stay",
 	SlowPromotion: "last    stay stay   stay   stay  last    stay   stay    stay",
+	Request:       "last    last last   last   last  stay    first  last    stay",
 }
 
 // Each of two regions has one handicap or none. The table says what becomes of both.
