@@ -236,6 +236,16 @@ func (s *crossingScene) reusedNames() {
 		s.t.Errorf("a statement that was closed and prepared again has the outcome %q", got)
 	}
 
+	// The server keeps its statement if the release is skipped.
+	s.expect(client, stays, "PREPARE kept AS TABLE us.t")
+	for _, step := range [][2]string{{"SELECT 1 / 0; DEALLOCATE kept", "22012"}, {"PREPARE kept AS SELECT 1", "42P05"}} {
+		if got, _ := client.ask(step[0]); codeIn(got) != step[1] {
+			s.t.Fatalf("%s answers %q", step[0], got)
+		}
+	}
+	s.expect(client, waitsAll, "EXECUTE kept")
+	s.expect(client, stays, "DEALLOCATE kept", "PREPARE kept AS SELECT 1", "EXECUTE kept")
+
 	s.expect(client, stays, "TABLE orders", "CREATE TEMP VIEW orders AS TABLE us.t")
 	s.expect(client, waitsAll, "TABLE orders")
 	s.expect(client, stays, "TABLE t")

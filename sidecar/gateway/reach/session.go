@@ -37,6 +37,8 @@ type Client interface {
 	Readable(text []byte) (_ string, backslashes bool)
 	// Prepared returns the text of a statement that the server has confirmed; empty: it is not known.
 	Prepared(name []byte) string
+	// Errors returns how many errors the server has answered so far.
+	Errors() uint64
 }
 
 // Session follows the statements of one client. It is not safe for concurrent use.
@@ -49,13 +51,18 @@ type Session struct {
 	prepared map[sqltext.Name][]sqltext.Work
 	texts    map[uint64][]sqltext.Work
 	seed     maphash.Seed
+
+	// A Close or a DEALLOCATE may fail, and so would a new statement of that name. The rest of their request is skipped then,
+	// but later requests would run the old statement.
+	released map[sqltext.Name]uint64 // the names that were released since Settle, with the numbers of those requests
+	errors   uint64                  // the client's count at that time
 }
 
 // NewSession returns one that knows nothing yet. midway says that the client has sent statements before.
 func NewSession(client Client, midway bool) *Session {
 	unknown := setting{changed: midway, pending: midway}
 	return &Session{client: client, prepared: map[sqltext.Name][]sqltext.Work{}, texts: map[uint64][]sqltext.Work{}, seed: maphash.MakeSeed(),
-		standing: standing{path: unknown, usual: unknown}}
+		released: map[sqltext.Name]uint64{}, errors: client.Errors(), standing: standing{path: unknown, usual: unknown}}
 }
 
 // Plan is what must happen before a server gets some messages.
@@ -77,7 +84,7 @@ type pass struct {
 	world    World
 	at       *standing
 	parsed   map[sqltext.Name][]sqltext.Work
-	cleared  bool // the look ahead has passed a DEALLOCATE ALL
+	closed   map[sqltext.Name]uint64 // what the look ahead would add to released
 	plan     Plan
 	mayAsk   bool
 	begun    bool // a statement has been read
@@ -87,7 +94,22 @@ type pass struct {
 }
 
 // Settle takes the state of the transaction, as in ReadyForQuery, when the server owes no answer.
-func (s *Session) Settle(status byte) { s.standing.settle(status != tracker.Idle) }
+func (s *Session) Settle(status byte) {
+	s.standing.settle(status != tracker.Idle)
+	if errors := s.client.Errors(); errors != s.errors {
+		s.errors = errors
+		s.doubtReleased()
+	}
+	clear(s.released)
+}
+
+// doubtReleased lets each released name stand for any statement, until it is released again.
+func (s *Session) doubtReleased() {
+	for name := range s.released {
+		s.keep(name, unreadable)
+	}
+	clear(s.released)
+}
 
 // Plan takes the messages that the client sends next, and changes nothing.
 func (s *Session) Plan(world World, messages iter.Seq[tracker.Message]) Plan {
@@ -177,7 +199,7 @@ func (s *Session) works(text []byte, cut bool) []sqltext.Work {
 // prepare takes a new statement. If its name is in use, either this attempt or the earlier one has failed.
 func (p *pass) prepare(name sqltext.Name, works []sqltext.Work) {
 	earlier, ahead := p.parsed[name]
-	if !ahead && !p.cleared {
+	if !ahead {
 		earlier = p.prepared[name]
 	}
 	if name != unnamed && earlier != nil && !reflect.DeepEqual(earlier, works) {
@@ -192,35 +214,61 @@ func (p *pass) forget(name sqltext.Name) {
 	} else {
 		delete(p.prepared, name)
 	}
+	switch {
+	case name == unnamed:
+	case p.assuming && p.closed == nil:
+		p.closed = map[sqltext.Name]uint64{name: p.at.request}
+	case p.assuming:
+		p.closed[name] = p.at.request
+	default:
+		if len(p.released) >= preparedMax {
+			p.doubtReleased()
+		}
+		p.released[name] = p.at.request
+	}
 }
 
 func (p *pass) forgetAll() {
-	if p.assuming {
-		p.parsed, p.cleared = nil, true
-	} else {
-		clear(p.prepared)
+	for _, name := range slices.AppendSeq(slices.Collect(maps.Keys(p.prepared)), maps.Keys(p.parsed)) {
+		p.forget(name)
 	}
 }
 
 func (p *pass) store(name sqltext.Name, works []sqltext.Work) {
-	if p.assuming {
-		if p.parsed == nil {
-			p.parsed = map[sqltext.Name][]sqltext.Work{}
-		}
+	switch {
+	case !p.assuming:
+		p.keep(name, works)
+	case p.parsed == nil:
+		p.parsed = map[sqltext.Name][]sqltext.Work{name: works}
+	default:
 		p.parsed[name] = works
-		return
 	}
-	for other := range maps.Keys(p.prepared) {
-		if len(p.prepared) < preparedMax {
+}
+
+func (s *Session) keep(name sqltext.Name, works []sqltext.Work) {
+	for other := range maps.Keys(s.prepared) {
+		if len(s.prepared) < preparedMax {
 			break
 		}
-		delete(p.prepared, other)
+		delete(s.prepared, other)
 	}
-	p.prepared[name] = works
+	s.prepared[name] = works
+}
+
+// unconfirmed reports whether an earlier request has released a name, and may have failed.
+func (p *pass) unconfirmed(name sqltext.Name) bool {
+	request, released := p.closed[name]
+	if !released {
+		request, released = p.released[name]
+	}
+	return released && request != p.at.request
 }
 
 // statement returns a prepared one. name is nil unless a Bind has it.
 func (p *pass) statement(key sqltext.Name, name []byte) []sqltext.Work {
+	if p.unconfirmed(key) {
+		return unreadable
+	}
 	if works, known := p.parsed[key]; known {
 		return works
 	}

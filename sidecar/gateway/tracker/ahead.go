@@ -58,3 +58,6 @@ func (t *Tracker) Readable(text []byte) (_ string, backslashes bool) {
 
 // Prepared returns the text of a statement that a Parse has made; empty: it is not known.
 func (t *Tracker) Prepared(name []byte) string { return t.textOf(nameDigest(name)) }
+
+// Errors returns how many errors the client has got in place of a server's results.
+func (t *Tracker) Errors() uint64 { return t.down.errors }

@@ -36,6 +36,7 @@ type outbound struct {
 
 	away        bool   // see Detach
 	failed      bool   // the last message was an error
+	errors      uint64 // so far
 	struck      bool   // the server has said that it ends the session in the middle of a COMMIT
 	discarded   bool   // the last command was DISCARD ALL,
 	discardedBy uint64 // in this request
@@ -157,7 +158,9 @@ func (t *Tracker) notice(body []byte) (own bool) {
 // answer takes a message that the client gets.
 func (t *Tracker) answer(kind byte, body []byte, whole bool) {
 	out := &t.down
-	out.failed = kind == errorResponse
+	if out.failed = kind == errorResponse; out.failed {
+		out.errors++
+	}
 	if kind == parameterDescription && t.requests.head().unnamed {
 		t.unnamed.ownTypes = !whole || ownParameters(body)
 	}
