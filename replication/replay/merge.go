@@ -148,9 +148,11 @@ func (r *run) part(op entry.Op, columns []int, has func(fate) bool) *run {
 }
 
 // updates returns the updates of a merged run in their order. Neighbours share a run if they set the same columns: the
-// log leaves out a value that is stored apart and has not changed.
+// log leaves out a value that is stored apart and has not changed. An update of the inputs of generated columns does not
+// keep the order of its rows, which other unique indexes need. There each row has its own run.
 func (r *run) updates() (parts []*run) {
 	p := r.plan
+	shares := p.free || !p.target.hasGenerated()
 	var last *run
 	var set []int
 	for n, f := range r.fates {
@@ -159,7 +161,7 @@ func (r *run) updates() (parts []*run) {
 		}
 		row := r.row(n)
 		set = slices.DeleteFunc(append(set[:0], p.rest...), func(k int) bool { return row[k].Kind == entry.Unchanged })
-		if last == nil || !slices.Equal(set, last.set) {
+		if last == nil || !shares || !slices.Equal(set, last.set) {
 			last = &run{op: entry.Update, plan: p, slot: r.slot, set: slices.Clone(set)}
 			parts = append(parts, last)
 		}

@@ -146,6 +146,42 @@ func TestUniqueValuesChangeHandsBesideGeneratedColumn(t *testing.T) {
 	}
 }
 
+// Two rows exchange their unique generated values by way of a third value, so neither row's updates may become one.
+func TestGeneratedValuesChangeHands(t *testing.T) {
+	p := newPair(t)
+	p.both(`CREATE TABLE t (id int PRIMARY KEY, u int, twice int GENERATED ALWAYS AS (2 * u) STORED UNIQUE); INSERT INTO t SELECT g, g FROM generate_series(0, 100) g`)
+	p.do(`DO $$ BEGIN DELETE FROM t WHERE id = 0; FOR i IN 1..99 BY 2 LOOP
+		UPDATE t SET u = -u WHERE id = i; UPDATE t SET u = i WHERE id = i + 1; UPDATE t SET u = i + 1 WHERE id = i;
+		END LOOP; END $$`)
+	s := p.connect()
+	p.apply(s, p.transactions())
+	p.same("t")
+	if s.Stats().Retries != 0 {
+		t.Error("the database has refused updates that replay had merged")
+	}
+}
+
+// A queue of jobs inserts, locks and deletes each row, in a table with a generated column and a second unique one.
+func TestAQueueWithAGeneratedColumnNeedsFewStatements(t *testing.T) {
+	p := newPair(t)
+	p.both(`CREATE TABLE jobs (id bigint PRIMARY KEY GENERATED ALWAYS AS IDENTITY, key text UNIQUE, locked timestamptz,
+		available boolean GENERATED ALWAYS AS (locked IS NULL) STORED)`)
+	p.do(`DO $$ BEGIN FOR i IN 1..300 LOOP
+		INSERT INTO jobs (key) VALUES (i % 7 || CASE i % 10 WHEN 0 THEN ' of ' || i END); UPDATE jobs SET locked = now() WHERE id = i; DELETE FROM jobs WHERE id = i AND key IS NULL;
+		END LOOP; END $$`)
+	s := p.connect()
+	p.apply(s, p.transactions())
+	p.same("jobs")
+	if statements := statementsRun(t, s); statements == 0 || statements > 5 || s.Stats().Retries != 0 {
+		t.Errorf("%d statements and %d retries for 300 jobs", statements, s.Stats().Retries)
+	}
+}
+
+// statementsRun returns how often replay has run the statements that it has prepared for tables.
+func statementsRun(t *testing.T, s *Session) int {
+	return one[int](t, s.conn, "SELECT sum(generic_plans + custom_plans)::int FROM pg_prepared_statements WHERE starts_with(name, $1)", derivedPrefix)
+}
+
 // changedKeys returns the keys that a batch inserts, updates or deletes.
 func changedKeys(t *testing.T, batch []Transaction) (keys []string) {
 	reader := entry.NewReader(entry.NewRelationCache())
@@ -253,8 +289,7 @@ func TestMergedChangesNeedFewStatements(t *testing.T) {
 	s := p.connect()
 	p.apply(s, p.transactions())
 	p.same("users", "orders", "jobs")
-	statements := one[int](t, s.conn, "SELECT sum(generic_plans + custom_plans)::int FROM pg_prepared_statements WHERE starts_with(name, $1)", derivedPrefix)
-	if statements == 0 || statements > 10 || s.Stats().Retries != 0 {
+	if statements := statementsRun(t, s); statements == 0 || statements > 10 || s.Stats().Retries != 0 {
 		t.Errorf("%d statements and %d retries for %d rows", statements, s.Stats().Retries, checkouts*rowsOfEach)
 	}
 }

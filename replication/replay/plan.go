@@ -32,7 +32,7 @@ type plan struct {
 	free bool
 	// mergeable: the key has at most one row, and statements for many rows can make all changes. See merge.go.
 	mergeable bool
-	// constrained are those of rest that a unique index or an exclusion constraint may read.
+	// constrained are those of rest that a unique index or an exclusion constraint may read, also through a generated column.
 	constrained []int
 
 	// See generated.go.
@@ -141,10 +141,12 @@ func newPlan(rel *entry.Relation, t *target, o overrides) (*plan, error) {
 			p.free = false
 		}
 	}
-	// An update of the inputs of generated columns does not keep the order of its rows, which other unique indexes need.
-	p.mergeable = p.byKey != nil && !t.partitioned && !t.casts && !p.hasGeneratedKey() && (p.free || !t.hasGenerated())
+	p.mergeable = p.byKey != nil && !t.partitioned && !t.casts && !p.hasGeneratedKey()
 	if p.mergeable && !p.free {
-		p.constrained = slices.DeleteFunc(slices.Clone(p.rest), func(k int) bool { return !t.constrains(p.cols[k].targetColumn) })
+		p.constrained = slices.DeleteFunc(slices.Clone(p.rest), func(k int) bool {
+			c := p.cols[k].targetColumn
+			return !t.constrains(c) && !assigning{plan: p}.feeds(c, t.constrains)
+		})
 	}
 	p.findUntoldInputs()
 	p.copyIn = "COPY " + t.name + " (" + p.columnList(p.all()) + ") FROM STDIN"

@@ -34,7 +34,7 @@ var mutantsOfMerges = []mutant{
 	{
 		name:   "merged updates set the columns of the first one",
 		breaks: "a long value is overwritten, or is not written",
-		edits:  []edit{{mergeFile, "\t\tif last == nil || !slices.Equal(set, last.set) {", "\t\tif ON && last != nil {\n\t\t\tset = append(set[:0], last.set...)\n\t\t}\n\t\tif last == nil || !slices.Equal(set, last.set) {"}},
+		edits:  []edit{{mergeFile, "\t\tif last == nil || !shares || !slices.Equal(set, last.set) {", "\t\tif ON && last != nil {\n\t\t\tset = append(set[:0], last.set...)\n\t\t}\n\t\tif last == nil || !shares || !slices.Equal(set, last.set) {"}},
 		tests:  []string{mergesAtRandom},
 	},
 	{
@@ -52,8 +52,14 @@ var mutantsOfMerges = []mutant{
 	{
 		name:   "merging overlooks generated columns",
 		breaks: "a unique index beside a generated column refuses rows that the leader has had",
-		edits:  []edit{{"replication/replay/plan.go", "(p.free || !t.hasGenerated())", "(ON || p.free || !t.hasGenerated())"}},
+		edits:  []edit{{mergeFile, "shares := p.free ||", "shares := ON || p.free ||"}},
 		tests:  []string{"replication/replay TestUniqueValuesChangeHandsBesideGeneratedColumn"},
+	},
+	{
+		name:   "merging overlooks the inputs of a unique generated column",
+		breaks: "a unique index on a generated column refuses rows that the leader has had",
+		edits:  []edit{{"replication/replay/plan.go", "&& !assigning{plan: p}.feeds(c, t.constrains)", "&& (ON || !assigning{plan: p}.feeds(c, t.constrains))"}},
+		tests:  []string{"replication/replay TestGeneratedValuesChangeHands"},
 	},
 	{
 		name:   "changes are merged beside a subscriber",
