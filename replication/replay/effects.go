@@ -17,6 +17,8 @@ type effects struct {
 	Computed []tableName `json:"computed"`
 	// Empties are tables whose rows follow in separate messages.
 	Empties []tableName `json:"empties"`
+	// Referred are further such tables. The command checks the foreign keys that refer to them, and so needs their rows.
+	Referred []tableName `json:"referred"`
 	// Missing are the values of a new column in rows that existed before it.
 	Missing []missingValue `json:"missing"`
 	// Unset are new columns in which these rows have NULL, although the command has evaluated a default.
@@ -44,6 +46,9 @@ func (a *applier) ddl(c *entry.Change) error {
 	_ = json.Unmarshal(c.Content, &e) // DDL reports better what is wrong with it
 	if adopted, err := a.adoptIndex(&e.buildEffects); adopted || err != nil {
 		return err
+	}
+	if a.s.fallbacks.hollows[a.slot] { // no foreign key is checked then
+		e.Empties = append(e.Empties, e.Referred...)
 	}
 	if a.touched == nil && len(e.Empties) > 0 {
 		if err := a.settle(); err != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
@@ -84,8 +85,8 @@ func (f *fallbackState) enableHollow(r refusal) {
 }
 
 // hollowOut makes the tables appear empty whose rows a command may check: those that it
-// changes, with all that inherit from them, and those with a column of a changed
-// domain.
+// changes, with all that inherit from them, those with a column of a changed domain, and
+// those that refer to a table whose rows follow.
 func (a *applier) hollowOut(e *effects) ([]hollow, error) {
 	var tables, types []string
 	for _, o := range e.Objects {
@@ -96,6 +97,10 @@ func (a *applier) hollowOut(e *effects) ([]hollow, error) {
 			types = append(types, o.Identity[strings.LastIndex(o.Identity, " on ")+1:])
 		}
 	}
+	var referred []string
+	for _, t := range e.Referred {
+		referred = append(referred, pgx.Identifier{t.Schema, t.Table}.Sanitize())
+	}
 	rows, err := a.s.conn.Query(a.ctx, `
 		WITH RECURSIVE used (oid) AS (
 			SELECT to_regtype(n)::oid FROM unnest($2::text[]) n
@@ -103,8 +108,9 @@ func (a *applier) hollowOut(e *effects) ([]hollow, error) {
 		family (oid) AS (
 			SELECT to_regclass(n)::oid FROM unnest($1::text[]) n
 			UNION SELECT a.attrelid FROM pg_attribute a JOIN used u ON u.oid = a.atttypid
+			UNION SELECT k.conrelid FROM unnest($3::text[]) n JOIN pg_constraint k ON k.confrelid = to_regclass(n)
 			UNION SELECT i.inhrelid FROM pg_inherits i JOIN family f ON i.inhparent = f.oid)
-		SELECT c.oid::regclass::text FROM family f JOIN pg_class c ON c.oid = f.oid WHERE c.relkind = 'r' AND pg_relation_size(c.oid) > 0`, tables, types)
+		SELECT c.oid::regclass::text FROM family f JOIN pg_class c ON c.oid = f.oid WHERE c.relkind = 'r' AND pg_relation_size(c.oid) > 0`, tables, types, referred)
 	if err != nil {
 		return nil, fmt.Errorf("list the tables of a schema change: %w", err)
 	}

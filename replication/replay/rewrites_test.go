@@ -111,6 +111,7 @@ func TestDefaultsThatFailInFollowers(t *testing.T) {
 		"ALTER TABLE t ADD c text NOT NULL DEFAULT insist('x') || random()",
 		"ALTER TABLE t ADD c text DEFAULT insist('x'), ADD IF NOT EXISTS v text DEFAULT lie('y'), ALTER n TYPE bigint",
 		"TRUNCATE t; ALTER TABLE t ADD c text DEFAULT insist('x') || random()",
+		"ALTER TABLE t ADD c text DEFAULT only_there('x'), ADD PRIMARY KEY (id, c)",
 	} {
 		p.carried(s, `DROP TABLE IF EXISTS t; CREATE TABLE t (id int, n int, v text) PARTITION BY HASH (id);
 			CREATE TABLE t0 PARTITION OF t FOR VALUES WITH (MODULUS 1, REMAINDER 0); INSERT INTO t VALUES (1, 1, 'a')`)
@@ -124,6 +125,28 @@ func TestDefaultsThatFailInFollowers(t *testing.T) {
 		if want, got := one[string](t, p.source, defaults), one[string](t, p.target, defaults); got != want {
 			t.Errorf("%s: the defaults are %s, want %s", statement, got, want)
 		}
+	}
+}
+
+// A table that a foreign key refers to keeps its rows while a follower runs the command, unless the command fails on them.
+func TestRewriteOfAReferredTableThatFailsInFollowers(t *testing.T) {
+	p, s := installed(t)
+	p.carried(s, lies)
+	for _, statement := range []string{
+		"ALTER TABLE t ALTER id TYPE numeric, ADD c text DEFAULT only_there('x'), ALTER c SET NOT NULL",
+		"ALTER TABLE t ALTER id TYPE bigint USING id + length(only_there(''))",
+		"ALTER TABLE t ALTER id TYPE bigint USING id + 100 * (only_here('') IS NOT NULL)::int",
+	} {
+		p.carried(s, `DROP TABLE IF EXISTS t, child, parted; CREATE TABLE t (id int PRIMARY KEY, parent int REFERENCES t); CREATE TABLE child (id int PRIMARY KEY REFERENCES t);
+			CREATE TABLE parted (id int REFERENCES t) PARTITION BY HASH (id); CREATE TABLE part PARTITION OF parted FOR VALUES WITH (MODULUS 1, REMAINDER 0);
+			INSERT INTO t VALUES (1, NULL), (2, 1); INSERT INTO child VALUES (1), (2); INSERT INTO parted VALUES (2)`)
+		p.do(statement)
+		p.apply(s, p.transactions())
+		if s.retries.Swap(0) == 0 {
+			t.Errorf("%s: the follower has accepted it at once, so nothing was tested", statement)
+		}
+		p.carried(s, "SELECT /* "+statement+" */")
+		p.same("t", "child", "part")
 	}
 }
 

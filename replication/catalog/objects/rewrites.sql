@@ -249,6 +249,8 @@ BEGIN
         SELECT r.sent, r.computed INTO refills, computed FROM quorate.rewrite_results(rewritten, statement, quorate.path_of(caller)) r;
         effects := effects || jsonb_strip_nulls(jsonb_build_object('empties', CASE WHEN refills IS NOT NULL THEN quorate.emptied_first(refills, NOT quorate.says(statement, '\mtype\M')) END,
             'computed', (SELECT jsonb_agg(quorate.table_name(c)) FROM unnest(computed) c)));
+        effects := effects || jsonb_strip_nulls(jsonb_build_object('referred', (
+            SELECT jsonb_agg(r.name) FROM unnest(refills) t, quorate.table_name(t) r (name) WHERE NOT coalesce(effects->'empties', '[]') @> jsonb_build_array(r.name))));
         kept := (SELECT t FROM unnest(quorate.rewritten_tables(rewritten, 2 | 4)) t
                   WHERE NOT coalesce(effects->'empties', '[]') @> jsonb_build_array(quorate.table_name(t)) LIMIT 1);
     END IF;
