@@ -120,9 +120,12 @@ the sandbox is running already, only shards that are missing are made.
 
 --wan global gives connections between regions the round trips of real places, from
 r1 in Frankfurt:
-` + wanHelp(),
+` + wanHelp() + `
+
+--wan also takes a list with one of these places, or Chicago, for each region.`,
 		Example: `  paxosctl dev up --wan global --detach
   paxosctl dev up --wan global --phase1 4 --phase2 2 --durability-regions 1
+  paxosctl dev up --wan frankfurt,new-york,london,chicago --phase1 3 --phase2 2 --durability-regions 1
   paxosctl dev up --witness r5
   paxosctl dev up --regions 4 --gateway r4
   paxosctl dev up --shard eu:r1 --shard us:r5
@@ -133,7 +136,7 @@ r1 in Frankfurt:
 	}
 	f := cmd.Flags()
 	regions := f.Int("regions", 5, "number of regions; fixed at creation")
-	wan := f.String("wan", sandbox.WANNone, "`delays` between regions: none or global")
+	wan := f.String("wan", sandbox.WANNone, "`delays` between regions: none, global, or the regions' places, separated by commas")
 	otlp := f.String("otlp", "", "OTLP/gRPC endpoint for traces, http://host:port")
 	withJaeger := f.Bool("jaeger", false, "run Jaeger, and send traces there: Jaeger 2 on the PATH, or else one that is built")
 	feed := f.Bool("feed", false, "publish the change feed to NATS JetStream")

@@ -1,6 +1,7 @@
 package sandbox
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -100,7 +101,7 @@ func describe(dir string, o Options) (*Description, error) {
 	if o.TLS != nil {
 		d.TLS = *o.TLS
 	}
-	return d, checkWAN(d.WAN)
+	return d, checkWAN(d.WAN, len(d.Regions))
 }
 
 // kinds returns the names of the regions that are no voters, by their kinds.
@@ -113,6 +114,8 @@ func (o Options) newRegions() ([]*RegionDescription, error) {
 	count := regionsDefault
 	if o.Regions != nil {
 		count = *o.Regions
+	} else if o.WAN != nil {
+		count = cmp.Or(listedPlaces(*o.WAN), count)
 	}
 	if count < 1 || count > RegionsMax {
 		return nil, fmt.Errorf("regions: %d is not between 1 and %d", count, RegionsMax)

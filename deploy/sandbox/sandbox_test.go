@@ -340,18 +340,34 @@ func TestConnectionsAreReadFromTheKernel(t *testing.T) {
 	}
 }
 
+func TestPlacesCanBeChosen(t *testing.T) {
+	const wan = "new-york, Chicago,FRANKFURT"
+	d, err := describe(t.TempDir(), Options{WAN: new(wan)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(d.Regions) != 3 || Place(wan, 0) != "New York" || RoundTrip(wan, 0, 1) != 20*time.Millisecond || RoundTrip(wan, 2, 0) != 80*time.Millisecond {
+		t.Errorf("%d regions; r1 is in %s, %v from r2 and %v from r3", len(d.Regions), Place(wan, 0), RoundTrip(wan, 0, 1), RoundTrip(wan, 2, 0))
+	}
+	for wan, want := range map[string]string{"london,atlantis,mumbai": "tel-aviv", "london,mumbai": "each of the 3 regions", "london,mumbai,London": "another place", "": "must be none"} {
+		if _, err := describe(t.TempDir(), Options{WAN: new(wan), Regions: new(3)}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v, want %q", wan, err, want)
+		}
+	}
+}
+
 func TestRoundTripsMakeAMap(t *testing.T) {
 	for i, want := range []time.Duration{12, 25, 60, 80} {
 		if got := RoundTrip(WANGlobal, 0, i+1); got != want*time.Millisecond {
 			t.Errorf("r1 to r%d is %v", i+2, got)
 		}
 	}
-	for a := range RegionsMax {
-		for b := range RegionsMax {
+	for a := range places {
+		for b := range places {
 			if a != b && RoundTrip(WANGlobal, a, b) <= 0 || RoundTrip(WANGlobal, a, b) != RoundTrip(WANGlobal, b, a) {
 				t.Errorf("r%d to r%d is %v", a+1, b+1, RoundTrip(WANGlobal, a, b))
 			}
-			for c := range RegionsMax {
+			for c := range places {
 				if a != c && b != c && RoundTrip(WANGlobal, a, b) > RoundTrip(WANGlobal, a, c)+RoundTrip(WANGlobal, c, b) {
 					t.Errorf("from r%d to r%d it is shorter by r%d", a+1, b+1, c+1)
 				}

@@ -202,6 +202,7 @@ func run(ctx context.Context) (err error) {
 		{"logical", b.logical},
 		{"least", b.least},
 		{"shards", b.shards},
+		{"continents", b.continents},
 		{"manyshards", b.manyShards},
 		{"manyclients", b.manyClients},
 		{"memory", b.memory},
