@@ -116,6 +116,54 @@ func TestMigrate(t *testing.T) {
 	}
 }
 
+// severalShards has the placements of shards by their names, and refuses to fold one of them.
+type severalShards struct {
+	adminpb.UnimplementedShardsServer
+	of      map[string]*placements
+	refuses string
+}
+
+func (s *severalShards) List(context.Context, *adminpb.ShardListRequest) (*adminpb.ShardListResponse, error) {
+	list := &adminpb.ShardListResponse{Shards: []*adminpb.Shard{{Name: "main", Apart: true}}}
+	for name, p := range s.of {
+		p.mu.Lock()
+		list.Shards = append(list.Shards, &adminpb.Shard{Name: name, Schemas: []string{name}, Apart: p.apart})
+		p.mu.Unlock()
+	}
+	return list, nil
+}
+
+func (s *severalShards) Place(ctx context.Context, r *adminpb.ShardPlaceRequest) (*adminpb.ShardPlaceResponse, error) {
+	if r.GetStep() == "fold" && r.GetName() == s.refuses {
+		return nil, status.Error(codes.FailedPrecondition, "its leader is behind")
+	}
+	return s.of[r.GetName()].Place(ctx, r)
+}
+
+func TestMigrateAll(t *testing.T) {
+	for _, tc := range []struct {
+		name, refuses, out, steps string
+		code, lines               int
+	}{
+		{name: "done", out: "out\n", steps: "[] [fold unfold] [fold unfold]", code: 7, lines: 3},
+		{name: "the last shard cannot be folded", refuses: "us", steps: "[] [fold unfold] []", code: exitError},
+	} {
+		s := &severalShards{of: map[string]*placements{"asia": {}, "eu": {apart: true}, "us": {apart: true}}, refuses: tc.refuses}
+		out, said, err := migrateAt(t, s, []string{"--all", "-o", "json", "--timeout", "100ms"}, "sh", "-c", "echo out; exit 7")
+		if steps := fmt.Sprint(s.of["asia"].steps, s.of["eu"].steps, s.of["us"].steps); out != tc.out || steps != tc.steps || exitCode(err) != tc.code {
+			t.Errorf("%s: stdout %q, steps %s, and %v", tc.name, out, steps, err)
+		}
+		if lines := strings.Count(said, `"exit_code":7`); lines != tc.lines {
+			t.Errorf("%s: stderr %q", tc.name, said)
+		}
+		for name, p := range s.of {
+			if p.claimed != "" {
+				t.Errorf("%s: shard %s is still claimed", tc.name, name)
+			}
+		}
+	}
+}
+
 func TestMigrateGivesUp(t *testing.T) {
 	p := &placements{apart: true, busy: slices.Repeat([]string{"bob has been migrating it for 3s"}, 100)}
 	out, said, err := migrate(t, p, []string{"--timeout", "600ms"}, "echo", "out")
@@ -152,6 +200,11 @@ func TestMigrateInterrupted(t *testing.T) {
 // migrate runs paxosctl shard migrate eu in a cluster of one region.
 func migrate(t *testing.T, p *placements, flags []string, command ...string) (stdout, stderr string, err error) {
 	t.Helper()
+	return migrateAt(t, p, append([]string{"eu"}, flags...), command...)
+}
+
+func migrateAt(t *testing.T, p adminpb.ShardsServer, flags []string, command ...string) (stdout, stderr string, err error) {
+	t.Helper()
 	for _, name := range []string{"PGHOST", "PGSERVICE"} {
 		t.Setenv(name, "")
 	}
@@ -163,7 +216,7 @@ func migrate(t *testing.T, p *placements, flags []string, command ...string) (st
 	root := newRootCommand()
 	root.SetOut(&out)
 	root.SetErr(&said)
-	root.SetArgs(append(append([]string{"shard", "migrate", "eu", "--addr", c.Region("r1").Address}, flags...), append([]string{"--"}, command...)...))
+	root.SetArgs(append(append([]string{"shard", "migrate", "--addr", c.Region("r1").Address}, flags...), append([]string{"--"}, command...)...))
 	err = root.ExecuteContext(t.Context())
 	return out.String(), said.String(), err
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -19,23 +20,29 @@ func shardSetCommand(a *addressing) *cobra.Command {
 		Short:   "Give a shard another preferred region",
 		Long:    "Give a shard another preferred region, and transfer its leadership there.\n\n" + shardChangeHelp,
 		Example: "  paxosctl shard set eu --leader dublin",
+		Args:    usage(cobra.ExactArgs(1)),
 	}
 	leader := cmd.Flags().String("leader", "", "`region` that leads the shard whenever it can")
-	return shardChangeCommand(cmd, a, "leader", func(name string) *controlpb.ChangeRequest {
-		return &controlpb.ChangeRequest{Action: controlpb.ChangeRequest_ACTION_SET, Shard: name, Leader: *leader}
+	return shardChangeCommand(cmd, a, "leader", func(names []string) *controlpb.ChangeRequest {
+		return &controlpb.ChangeRequest{Action: controlpb.ChangeRequest_ACTION_SET, Shard: names[0], Leader: *leader}
 	})
 }
 
 func shardMoveSchemaCommand(a *addressing) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:     "move SCHEMA --to SHARD",
-		Short:   "Give a schema to another shard",
-		Long:    "Give a schema to another shard, or to main. No rows are copied: every region has them.\nIt is refused if a foreign key or the like would join two shards.\n\n" + shardChangeHelp,
-		Example: "  paxosctl shard move billing --to us --dry-run",
+		Use:     "move SCHEMA... --to SHARD",
+		Short:   "Give schemas to another shard",
+		Long:    "Give schemas to another shard, or to main. No rows are copied: every region has them.\nIt is refused if a foreign key or the like would join two shards.\n\n" + shardChangeHelp,
+		Example: "  paxosctl shard move billing --to us --dry-run\n  paxosctl shard move tenant_17 tenant_18 --to eu",
+		Args:    usage(cobra.MinimumNArgs(1)),
 	}
-	to := cmd.Flags().String("to", "", "`shard` that gets the schema")
-	return shardChangeCommand(cmd, a, "to", func(schema string) *controlpb.ChangeRequest {
-		return &controlpb.ChangeRequest{Action: controlpb.ChangeRequest_ACTION_MOVE, Shard: *to, Schema: schema}
+	to := cmd.Flags().String("to", "", "`shard` that gets the schemas")
+	return shardChangeCommand(cmd, a, "to", func(schemas []string) *controlpb.ChangeRequest {
+		action := controlpb.ChangeRequest_ACTION_MOVE
+		if len(schemas) > 1 {
+			action = controlpb.ChangeRequest_ACTION_MOVE_SEVERAL
+		}
+		return &controlpb.ChangeRequest{Action: action, Shard: *to, Schemas: schemas}
 	})
 }
 
@@ -45,23 +52,23 @@ func shardDropCommand(a *addressing) *cobra.Command {
 		Short:   "Give a shard's schemas back to main",
 		Long:    "Drop a shard. Its schemas and their tables stay, and belong to main.\n\n" + shardChangeHelp,
 		Example: "  paxosctl shard drop eu",
+		Args:    usage(cobra.ExactArgs(1)),
 	}
-	return shardChangeCommand(cmd, a, "", func(name string) *controlpb.ChangeRequest {
-		return &controlpb.ChangeRequest{Action: controlpb.ChangeRequest_ACTION_DROP, Shard: name}
+	return shardChangeCommand(cmd, a, "", func(names []string) *controlpb.ChangeRequest {
+		return &controlpb.ChangeRequest{Action: controlpb.ChangeRequest_ACTION_DROP, Shard: names[0]}
 	})
 }
 
-// shardChangeCommand completes a command with one argument and, unless needed is empty, a flag that must be given.
-func shardChangeCommand(cmd *cobra.Command, a *addressing, needed string, request func(arg string) *controlpb.ChangeRequest) *cobra.Command {
-	cmd.Args = usage(cobra.ExactArgs(1))
+// shardChangeCommand completes a command. Unless needed is empty, it names a flag that must be given.
+func shardChangeCommand(cmd *cobra.Command, a *addressing, needed string, request func(args []string) *controlpb.ChangeRequest) *cobra.Command {
 	flags := addStepFlags(cmd, 2*time.Minute)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if needed != "" && cmd.Flag(needed).Value.String() == "" {
 			return coded(exitUsage, "--%s is needed\nUsage: %s", needed, cmd.UseLine())
 		}
-		r := request(args[0])
+		r := request(args)
 		r.DryRun = *flags.dryRun
-		return runSteps(cmd, a, flags, "shard "+cmd.Name()+" "+args[0], func(ctx context.Context, conn *grpc.ClientConn) (grpc.ServerStreamingClient[controlpb.Progress], error) {
+		return runSteps(cmd, a, flags, "shard "+cmd.Name()+" "+strings.Join(args, " "), func(ctx context.Context, conn *grpc.ClientConn) (grpc.ServerStreamingClient[controlpb.Progress], error) {
 			return controlpb.NewShardChangesClient(conn).Change(ctx, r)
 		})
 	}

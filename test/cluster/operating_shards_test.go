@@ -41,6 +41,7 @@ func shardsChange(t *testing.T, c *Cluster, inMain *Appender) {
 	c.refusedWith(t, "foreign key payer", "shard", "move", "billing", "--to", "us")
 	c.refusedWith(t, "no schema", "shard", "move", "nothing", "--to", "us", "--dry-run")
 	c.refusedWith(t, "cannot lead", "shard", "set", "eu", "--leader", "r9")
+	c.refusedWith(t, "no schema left", "shard", "move", "billing", "eu", "--to", "us")
 	c.operate(t, "shard", "fold", "eu")
 	c.Exec(main, "ALTER TABLE billing.invoices DROP CONSTRAINT payer")
 	c.operate(t, "shard", "unfold", "eu")

@@ -77,24 +77,29 @@ func (all Definitions) Drop(name string) (Definitions, error) {
 	return Definitions{d}, nil
 }
 
-// Move gives a schema to a shard, or to main if to is empty. In between it belongs to main.
-func (all Definitions) Move(schema, to string) (changes Definitions, err error) {
+// Move gives schemas to a shard, or to main if to is empty. In between they belong to main.
+func (all Definitions) Move(schemas []string, to string) (changes Definitions, err error) {
 	var target Definition
 	if to != "" {
-		if target, err = all.Find(to); err != nil || slices.Contains(target.Schemas, schema) {
+		if target, err = all.Find(to); err != nil {
 			return nil, err
 		}
 	}
-	if i := slices.IndexFunc(all, func(d Definition) bool { return slices.Contains(d.Schemas, schema) }); i >= 0 {
-		from := all[i]
-		if len(from.Schemas) == 1 {
-			return nil, fmt.Errorf("schema %s is the only one of shard %s: give it to main first, with paxosctl shard drop %[2]s", schema, from.Name)
+	for _, from := range all {
+		kept := slices.DeleteFunc(slices.Clone(from.Schemas), func(s string) bool { return slices.Contains(schemas, s) })
+		switch {
+		case from.Name == to || len(kept) == len(from.Schemas):
+			continue
+		case len(from.Schemas) == 1:
+			return nil, fmt.Errorf("schema %s is the only one of shard %s: give it to main first, with paxosctl shard drop %[2]s", from.Schemas[0], from.Name)
+		case len(kept) == 0:
+			return nil, fmt.Errorf("shard %s would have no schema left: give its schemas to main first, with paxosctl shard drop %[1]s", from.Name)
 		}
-		from.Schemas = slices.DeleteFunc(slices.Clone(from.Schemas), func(s string) bool { return s == schema })
+		from.Schemas = kept
 		changes = append(changes, from)
 	}
-	if to != "" {
-		target.Schemas = slices.Sorted(slices.Values(append(slices.Clone(target.Schemas), schema)))
+	if joined := slices.Compact(slices.Sorted(slices.Values(slices.Concat(target.Schemas, schemas)))); to != "" && len(joined) > len(target.Schemas) {
+		target.Schemas = joined
 		changes = append(changes, target)
 	}
 	return changes, nil

@@ -88,12 +88,12 @@ func (p *Placer) changeAnywhere(ctx context.Context, r *controlpb.ChangeRequest,
 func (p *Placer) plan(r *controlpb.ChangeRequest) (placement.Definitions, error) {
 	all, main := p.shards.Definitions(), r.Shard == admin.MainShard
 	switch {
-	case r.Action == controlpb.ChangeRequest_ACTION_MOVE && main:
-		return all.Move(r.Schema, "")
+	case moves(r) && main:
+		return all.Move(r.Schemas, "")
 	case r.Shard == "":
 		return nil, errors.New("the name of the shard is empty")
-	case r.Action == controlpb.ChangeRequest_ACTION_MOVE:
-		return all.Move(r.Schema, r.Shard)
+	case moves(r):
+		return all.Move(r.Schemas, r.Shard)
 	case r.Action == controlpb.ChangeRequest_ACTION_SET && main:
 		return nil, errors.New("main's preferred region is a setting: paxosctl cluster set preferred_leader=" + r.Leader)
 	case r.Action == controlpb.ChangeRequest_ACTION_SET:
@@ -109,12 +109,16 @@ func (p *Placer) plan(r *controlpb.ChangeRequest) (placement.Definitions, error)
 	return nil, fmt.Errorf("unknown action %v", r.Action)
 }
 
+func moves(r *controlpb.ChangeRequest) bool {
+	return r.Action == controlpb.ChangeRequest_ACTION_MOVE || r.Action == controlpb.ChangeRequest_ACTION_MOVE_SEVERAL
+}
+
 // movedSchemas lists the schemas that a command gives to another shard.
 func (p *Placer) movedSchemas(r *controlpb.ChangeRequest) []string {
-	switch r.Action {
-	case controlpb.ChangeRequest_ACTION_MOVE:
-		return []string{r.Schema}
-	case controlpb.ChangeRequest_ACTION_DROP:
+	switch {
+	case moves(r):
+		return r.Schemas
+	case r.Action == controlpb.ChangeRequest_ACTION_DROP:
 		dropped, _ := p.shards.Definitions().Find(r.Shard) // plan has found it
 		return dropped.Schemas
 	}

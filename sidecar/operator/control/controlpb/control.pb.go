@@ -26,10 +26,11 @@ const (
 type ChangeRequest_Action int32
 
 const (
-	ChangeRequest_ACTION_UNSPECIFIED ChangeRequest_Action = 0
-	ChangeRequest_ACTION_SET         ChangeRequest_Action = 1 // shard gets leader as its preferred region
-	ChangeRequest_ACTION_MOVE        ChangeRequest_Action = 2 // shard, which may be main, gets schema
-	ChangeRequest_ACTION_DROP        ChangeRequest_Action = 3
+	ChangeRequest_ACTION_UNSPECIFIED  ChangeRequest_Action = 0
+	ChangeRequest_ACTION_SET          ChangeRequest_Action = 1 // shard gets leader as its preferred region
+	ChangeRequest_ACTION_MOVE         ChangeRequest_Action = 2 // shard, which may be main, gets one schema
+	ChangeRequest_ACTION_DROP         ChangeRequest_Action = 3
+	ChangeRequest_ACTION_MOVE_SEVERAL ChangeRequest_Action = 4 // the last release refuses it, and would take only the last schema of a move
 )
 
 // Enum value maps for ChangeRequest_Action.
@@ -39,12 +40,14 @@ var (
 		1: "ACTION_SET",
 		2: "ACTION_MOVE",
 		3: "ACTION_DROP",
+		4: "ACTION_MOVE_SEVERAL",
 	}
 	ChangeRequest_Action_value = map[string]int32{
-		"ACTION_UNSPECIFIED": 0,
-		"ACTION_SET":         1,
-		"ACTION_MOVE":        2,
-		"ACTION_DROP":        3,
+		"ACTION_UNSPECIFIED":  0,
+		"ACTION_SET":          1,
+		"ACTION_MOVE":         2,
+		"ACTION_DROP":         3,
+		"ACTION_MOVE_SEVERAL": 4,
 	}
 )
 
@@ -80,7 +83,7 @@ type ChangeRequest struct {
 	Action        ChangeRequest_Action   `protobuf:"varint,1,opt,name=action,proto3,enum=quorate.control.ChangeRequest_Action" json:"action,omitempty"`
 	Shard         string                 `protobuf:"bytes,2,opt,name=shard,proto3" json:"shard,omitempty"`
 	Leader        string                 `protobuf:"bytes,3,opt,name=leader,proto3" json:"leader,omitempty"`
-	Schema        string                 `protobuf:"bytes,4,opt,name=schema,proto3" json:"schema,omitempty"`
+	Schemas       []string               `protobuf:"bytes,4,rep,name=schemas,proto3" json:"schemas,omitempty"`
 	DryRun        bool                   `protobuf:"varint,5,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	ClusterId     uint64                 `protobuf:"fixed64,6,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // between regions
 	unknownFields protoimpl.UnknownFields
@@ -138,11 +141,11 @@ func (x *ChangeRequest) GetLeader() string {
 	return ""
 }
 
-func (x *ChangeRequest) GetSchema() string {
+func (x *ChangeRequest) GetSchemas() []string {
 	if x != nil {
-		return x.Schema
+		return x.Schemas
 	}
-	return ""
+	return nil
 }
 
 func (x *ChangeRequest) GetDryRun() bool {
@@ -207,21 +210,22 @@ var File_control_proto protoreflect.FileDescriptor
 
 const file_control_proto_rawDesc = "" +
 	"\n" +
-	"\rcontrol.proto\x12\x0fquorate.control\"\xa0\x02\n" +
+	"\rcontrol.proto\x12\x0fquorate.control\"\xbb\x02\n" +
 	"\rChangeRequest\x12=\n" +
 	"\x06action\x18\x01 \x01(\x0e2%.quorate.control.ChangeRequest.ActionR\x06action\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\tR\x05shard\x12\x16\n" +
-	"\x06leader\x18\x03 \x01(\tR\x06leader\x12\x16\n" +
-	"\x06schema\x18\x04 \x01(\tR\x06schema\x12\x17\n" +
+	"\x06leader\x18\x03 \x01(\tR\x06leader\x12\x18\n" +
+	"\aschemas\x18\x04 \x03(\tR\aschemas\x12\x17\n" +
 	"\adry_run\x18\x05 \x01(\bR\x06dryRun\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x06 \x01(\x06R\tclusterId\"R\n" +
+	"cluster_id\x18\x06 \x01(\x06R\tclusterId\"k\n" +
 	"\x06Action\x12\x16\n" +
 	"\x12ACTION_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
 	"ACTION_SET\x10\x01\x12\x0f\n" +
 	"\vACTION_MOVE\x10\x02\x12\x0f\n" +
-	"\vACTION_DROP\x10\x03\"\x1e\n" +
+	"\vACTION_DROP\x10\x03\x12\x17\n" +
+	"\x13ACTION_MOVE_SEVERAL\x10\x04\"\x1e\n" +
 	"\bProgress\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\tR\x04step2U\n" +
 	"\fShardChanges\x12E\n" +
