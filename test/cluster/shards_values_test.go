@@ -163,7 +163,8 @@ func (d *drawers) transaction() {
 	way := waysToDraw[d.rand.IntN(possible)]
 	if d.rand.IntN(8) == 0 && strings.HasSuffix(sequence, "plain") {
 		way.draw, way.query = "SELECT setval('#', nextval('#') + 5, false)", ""
-		if crosses {
+		// A region that leads the sequence's shard would rightly set it back, and refuse only the later write in the other shard.
+		if crosses && d.leaders["public"] != d.leaders["eu"] {
 			way.draw = "SELECT setval('#', 1, false)"
 		}
 	}
