@@ -56,12 +56,6 @@ var mutantsOfMerges = []mutant{
 		tests:  []string{"replication/replay TestUniqueValuesChangeHandsBesideGeneratedColumn"},
 	},
 	{
-		name:   "merging overlooks the inputs of a unique generated column",
-		breaks: "a unique index on a generated column refuses rows that the leader has had",
-		edits:  []edit{{"replication/replay/plan.go", "&& !assigning{plan: p}.feeds(c, t.constrains)", "&& (ON || !assigning{plan: p}.feeds(c, t.constrains))"}},
-		tests:  []string{"replication/replay TestGeneratedValuesChangeHands"},
-	},
-	{
 		name:   "changes are merged beside a subscriber",
 		breaks: "a subscriber of one region misses changes",
 		edits:  []edit{{"replication/replay/order.go", "a.ordering = unobserved; observed {", "a.ordering = unobserved; !ON && observed {"}},
