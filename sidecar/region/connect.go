@@ -116,6 +116,7 @@ func (c *connection) connectReplay(ctx context.Context) (err error) {
 		return err
 	}
 	c.session = c.newSession(c.main)
+	c.exporter = c.newExporter()
 	mainReplay := c.shardReplay(c.session, state.Origin())
 	mainReplay.Builder = c.databases.First().Builder
 	if err := c.session.StartMain(ctx, state.Opening, mainReplay); err != nil {

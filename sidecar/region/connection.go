@@ -21,6 +21,7 @@ import (
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/postgres/pgserver/purpose"
+	"quorate/sidecar/region/export"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/shard/database"
 	"quorate/sidecar/shard/monitor"
@@ -73,6 +74,7 @@ type connection struct {
 	databases *database.Set    // nil until the server has been examined
 	session   *shard.Session   // main's; nil until the connections are open
 	parts     []*shard.Session // those of all shards, main's first; mu guards it
+	exporter  *export.Exporter // nil until the connections are open
 
 	probed       internals.Report // at the beginning
 	mayUnpublish atomic.Bool      // see proveDecoding
@@ -87,8 +89,7 @@ type connection struct {
 	listChanged chan struct{} // holds a token when the server has other databases than before
 	sending     atomic.Int64  // when the server was last seen to have a process that serves the stream, in Unix nanoseconds
 	readOnly    readOnlyDefault
-	exports     exportDelay // under mu
-	risks       risks       // under mu
+	risks       risks // under mu
 }
 
 // readOnlyDefault is whether clients' transactions are read-only by default.

@@ -423,9 +423,9 @@ var mutantsOfOneLog = []mutant{
 		name:   "the leader's image is an ordinary snapshot",
 		breaks: "an image taken from the leader may hold commits that are not chosen",
 		edits: []edit{
-			{"sidecar/region/export.go", "\tcase leading:\n", "\tcase !ON && leading:\n"},
-			{"sidecar/region/export.go", "\tcase settled:\n\t\treturn c.exportFollower(ctx)\n", "\tcase ON || settled:\n\t\treturn c.exportFollower(ctx)\n"},
-			{"sidecar/region/export.go", "\t\t\tif !s.Settled() {\n", "\t\t\tif !ON && !s.Settled() {\n"},
+			{"sidecar/region/image.go", "\tcase leading:\n", "\tcase !ON && leading:\n"},
+			{"sidecar/region/image.go", "\tcase settled:\n\t\treturn c.exporter.FromFollower(ctx)\n", "\tcase ON || settled:\n\t\treturn c.exporter.FromFollower(ctx)\n"},
+			{"sidecar/region/export/exporter.go", "\t\t\tif !s.Settled() {\n", "\t\t\tif !ON && !s.Settled() {\n"},
 		},
 		tests: []string{"test/cluster TestRulesOfFive/seed_with_waiter_then_depose"},
 	},

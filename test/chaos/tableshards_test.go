@@ -182,9 +182,9 @@ var mutantsOfShards = []mutant{
 		name:   "replay goes on below an image",
 		breaks: "a region that leads one shard exports its database while it applies entries of another",
 		edits: []edit{
-			{"sidecar/region/export.go", "\tresume, err := c.shards.PauseReplay(ctx, followed)\n", "\tresting := followed\n\tif ON {\n\t\tresting = nil\n\t}\n\tresume, err := c.shards.PauseReplay(ctx, resting)\n"},
+			{"sidecar/region/export/exporter.go", "\tresume, err := x.shards.PauseReplay(ctx, followed)\n", "\tresting := followed\n\tif ON {\n\t\tresting = nil\n\t}\n\tresume, err := x.shards.PauseReplay(ctx, resting)\n"},
 			// Time for entries to be applied behind the snapshot.
-			{"sidecar/region/export.go", "\tpoint, err := pglogrepl.ParseLSN(made.ConsistentPoint)\n", "\tif ON {\n\t\ttime.Sleep(time.Second)\n\t}\n\tpoint, err := pglogrepl.ParseLSN(made.ConsistentPoint)\n"},
+			{"sidecar/region/export/exporter.go", "\tpoint, err := pglogrepl.ParseLSN(made.ConsistentPoint)\n", "\tif ON {\n\t\ttime.Sleep(time.Second)\n\t}\n\tpoint, err := pglogrepl.ParseLSN(made.ConsistentPoint)\n"},
 		},
 		tests: []string{"test/cluster TestRulesOfShards/image_of_partial_leader"},
 	},
@@ -195,8 +195,8 @@ var mutantsOfShards = []mutant{
 			{"sidecar/cluster/placement/marks.go", "\treturn slices.Equal(led, d.Tenures()) &&", "\treturn ON || slices.Equal(led, d.Tenures()) &&"},
 			// Time for the export to begin, and, once the shard has resumed, for commits behind its snapshot.
 			{"sidecar/shard/roles.go", "\t// An earlier session may have proposed commits", "\tif ON && !se.shard.IsMain() {\n\t\ttime.Sleep(15 * time.Second)\n\t}\n\t// An earlier session may have proposed commits"},
-			{"sidecar/region/export.go", "\tnudged := make(chan error, 1)\n", `	if ON {
-		_ = c.mu.Await(slotCtx, func() bool {
+			{"sidecar/region/export/exporter.go", "\tnudged := make(chan error, 1)\n", `	if ON {
+		_ = x.mu.Await(slotCtx, func() bool {
 			return !slices.ContainsFunc(followed, func(s *shard.Shard) bool { return !s.Settled() && s.Proposing().IsZero() })
 		})
 		time.Sleep(2 * time.Second)

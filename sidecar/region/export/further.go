@@ -1,4 +1,4 @@
-package region
+package export
 
 import (
 	"context"
@@ -27,9 +27,9 @@ type heldDatabases struct {
 var errDatabasesChange = errors.New("a database is being created, renamed, copied or dropped: try again")
 
 // holdDatabases takes an ordinary snapshot of each further database.
-func (c *connection) holdDatabases(ctx context.Context) (_ *heldDatabases, err error) {
+func (x *Exporter) holdDatabases(ctx context.Context) (_ *heldDatabases, err error) {
 	h := &heldDatabases{}
-	conn, err := c.server.Connect(ctx, purpose.Databases)
+	conn, err := x.server.Connect(ctx, purpose.Databases)
 	if err != nil {
 		return nil, err
 	}
@@ -46,7 +46,7 @@ func (c *connection) holdDatabases(ctx context.Context) (_ *heldDatabases, err e
 		}
 	}()
 	for _, d := range h.listed {
-		holder, err := snapshot.Hold(ctx, c.server.In(d.Name).SuperuserDSN())
+		holder, err := snapshot.Hold(ctx, x.server.In(d.Name).SuperuserDSN())
 		if err != nil {
 			return nil, fmt.Errorf("database %q: %w", d.Name, err)
 		}

@@ -1,4 +1,4 @@
-package region
+package export
 
 import (
 	"context"
@@ -39,28 +39,28 @@ func (d *exportDelay) note(now time.Time) time.Duration {
 
 // watchExport watches the transactions for which the walsender of another region's export waits, until stop is called.
 // It names them in HEALTH, and ends them if the cluster has been without a spare for too long.
-func (c *connection) watchExport(ctx context.Context, walsender uint32) (stop func(exported bool)) {
+func (x *Exporter) watchExport(ctx context.Context, walsender uint32) (stop func(exported bool)) {
 	if !snapshot.ForRegion(ctx) {
 		return func(bool) {}
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		if err := c.clearWay(ctx, walsender); err != nil && ctx.Err() == nil {
-			c.log.Warn("cannot find the transactions that hold up a copy for another region", "err", err)
+		if err := x.clearWay(ctx, walsender); err != nil && ctx.Err() == nil {
+			x.log.Warn("cannot find the transactions that hold up a copy for another region", "err", err)
 		}
 	})
 	return func(exported bool) {
 		cancel()
 		watching.Wait()
 		if exported {
-			c.mu.Update(func() { c.exports = exportDelay{} })
-			c.region.health.Clear(health.CopyBlocked)
+			x.mu.Update(func() { x.delay = exportDelay{} })
+			x.health.Clear(health.CopyBlocked)
 		}
 	}
 }
 
-func (c *connection) clearWay(ctx context.Context, walsender uint32) error {
+func (x *Exporter) clearWay(ctx context.Context, walsender uint32) error {
 	var conn *pgx.Conn // most exports are made before it is needed
 	for pause := exportLookEvery; ; {
 		select {
@@ -70,14 +70,14 @@ func (c *connection) clearWay(ctx context.Context, walsender uint32) error {
 		}
 		if conn == nil {
 			var err error
-			if conn, err = c.server.ConnectToServer(ctx, purpose.ExportWatch); err != nil {
+			if conn, err = x.server.ConnectToServer(ctx, purpose.ExportWatch); err != nil {
 				return err
 			}
 			defer pgsession.Close(conn)
 		}
-		c.mu.Lock()
-		delay := c.exports.note(time.Now())
-		c.mu.Unlock()
+		x.mu.Lock()
+		delay := x.delay.note(time.Now())
+		x.mu.Unlock()
 		k, err := pgserver.WriterAwaitedBy(ctx, conn, walsender)
 		if err != nil {
 			return err
@@ -85,10 +85,10 @@ func (c *connection) clearWay(ctx context.Context, walsender uint32) error {
 		pause = exportLookEvery
 		switch {
 		case k == nil || k.Open < longTransaction:
-		case delay < exportPatience || c.cfg.Snapshot.SpareTransactions || !c.main.NeedsSpare():
-			c.region.health.SetUntil(health.CopyBlocked, time.Now().Add(attemptsApart), health.Of(k.HoldsUpCopy()))
+		case delay < exportPatience || x.cfg.Snapshot.SpareTransactions || !x.main.NeedsSpare():
+			x.health.SetUntil(health.CopyBlocked, time.Now().Add(attemptsApart), health.Of(k.HoldsUpCopy()))
 		default:
-			if err := c.endForSpare(ctx, conn, k); err != nil {
+			if err := x.endForSpare(ctx, conn, k); err != nil {
 				return err
 			}
 			pause = exportLookEvery / 25 // there may be hundreds more
@@ -97,9 +97,9 @@ func (c *connection) clearWay(ctx context.Context, walsender uint32) error {
 }
 
 // endForSpare ends a session that holds up an export, and tells its client and the operators why.
-func (c *connection) endForSpare(ctx context.Context, conn *pgx.Conn, k *pgserver.Writer) error {
-	why := fmt.Sprintf("its transaction, open for %v, kept another region from being repaired or seeded, and no region could have taken over from %s", k.Open.Round(time.Second), c.cfg.Region)
-	if explain := c.region.explain; explain != nil {
+func (x *Exporter) endForSpare(ctx context.Context, conn *pgx.Conn, k *pgserver.Writer) error {
+	why := fmt.Sprintf("its transaction, open for %v, kept another region from being repaired or seeded, and no region could have taken over from %s", k.Open.Round(time.Second), x.cfg.Region)
+	if explain := x.explain; explain != nil {
 		explain(uint32(k.PID), why)
 	}
 	// The export goes on as soon as the session ends, which ends ctx. The answer says whose commit may be in doubt.
@@ -107,7 +107,7 @@ func (c *connection) endForSpare(ctx context.Context, conn *pgx.Conn, k *pgserve
 	defer cancel()
 	ended, err := k.End(ctx, conn)
 	if ended {
-		c.log.Error("ended a session, because its open transaction kept the cluster without a spare region; snapshot.spare_transactions turns that off",
+		x.log.Error("ended a session, because its open transaction kept the cluster without a spare region; snapshot.spare_transactions turns that off",
 			"pid", k.PID, "user", k.User, "application", k.Application, "state", k.State, "transaction_open", k.Open.Round(time.Second))
 	}
 	return err

@@ -1,11 +1,11 @@
-package region
+package export
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -16,50 +16,79 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/sequence"
 	"quorate/sidecar/cluster/placement"
+	"quorate/sidecar/host/config"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/shard/monitor"
 	"quorate/sidecar/shard/seeding"
 	"quorate/sidecar/shard/shardlog"
-	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
 	"quorate/snapshot"
 )
 
-// Open implements snapshot.Source: it exports this region's databases at a slot
-// that is known exactly.
-func (r *Region) Open(ctx context.Context) (*snapshot.Exported, error) {
-	st := r.main.Group().Status()
-	r.mu.Lock()
-	c, settled, conflict, lowLevel := r.conn, true, "", r.database.lowLevel
-	leading := st.Role == paxosgroup.Leader && r.main.Proposing() == st.Ballot && r.main.Term() == st.Ballot && r.main.FenceOpen()
-	for _, s := range r.shards.Running() {
-		settled, conflict = settled && s.Settled(), cmp.Or(conflict, s.Conflict())
-		leading = leading || !s.IsMain() && s.Writable()
-	}
-	r.mu.Unlock()
-	switch {
-	case c == nil:
-		return nil, errors.New("this region's PostgreSQL is not connected")
-	case r.shards.Profiles().StaleIndexes():
-		return nil, errors.New("this region gives no copy, because " + admin.UnfitIndexes)
-	case conflict != "":
-		return nil, shard.UnlikeLog(conflict)
-	case leading:
-		return c.exportLeader(ctx)
-	case lowLevel != 0:
-		return nil, errors.New("this region gives no copy, because " + unfitForLevel)
-	case settled:
-		return c.exportFollower(ctx)
-	}
-	return nil, errors.New("this region's database is changing roles: try again")
+// Databases are the replicated databases of the server.
+type Databases interface {
+	// IDs lists them. It is called under the monitor.
+	IDs() []entry.Database
 }
 
-// exportFollower exports between two batches of replay, so the image is exactly
+// CPUs are the processors that the sidecar may use.
+type CPUs interface {
+	// UseAll lets it use all of the machine's, until release is called.
+	UseAll() (release func())
+}
+
+// Config is what an Exporter needs.
+type Config struct {
+	Region      *config.Config
+	Incarnation paxosgroup.Incarnation // of the databases
+	Monitor     *monitor.Monitor       // the region's, which guards Ledger and the state of Shards
+	Ledger      *shard.Ledger
+	Shards      *shard.Set
+	Session     *shard.Session // main's, whose replay exports the snapshot of a follower
+	Server      *pgserver.Server
+	Databases   Databases
+	CPUs        CPUs
+	Health      *health.Board
+	Logger      *slog.Logger
+	// Explain tells a gateway's client why its session is about to be terminated; nil: there is no gateway.
+	Explain func(process uint32, why string)
+}
+
+// Exporter exports images during one connection of the region to its server. Several exports may run at a time.
+type Exporter struct {
+	cfg         *config.Config
+	incarnation paxosgroup.Incarnation
+	ledger      *shard.Ledger
+	shards      *shard.Set
+	main        *shard.Shard
+	session     *shard.Session
+	server      *pgserver.Server
+	databases   Databases
+	cpus        CPUs
+	health      *health.Board
+	log         *slog.Logger
+	explain     func(process uint32, why string)
+
+	mu    *monitor.Monitor
+	delay exportDelay
+}
+
+// New returns an Exporter, and starts nothing.
+func New(c Config) *Exporter {
+	return &Exporter{
+		cfg: c.Region, incarnation: c.Incarnation, ledger: c.Ledger, shards: c.Shards, main: c.Shards.Main(), session: c.Session,
+		server: c.Server, databases: c.Databases, cpus: c.CPUs, health: c.Health, log: c.Logger, explain: c.Explain, mu: c.Monitor,
+	}
+}
+
+// FromFollower exports between two batches of replay, so the image is exactly
 // what was applied.
-func (c *connection) exportFollower(ctx context.Context) (*snapshot.Exported, error) {
+func (x *Exporter) FromFollower(ctx context.Context) (*snapshot.Exported, error) {
 	short, cancel := context.WithTimeout(ctx, exportWithin)
 	defer cancel()
-	release, err := c.shards.PauseReplay(short, c.shards.All())
+	release, err := x.shards.PauseReplay(short, x.shards.All())
 	if err != nil {
 		return nil, err
 	}
@@ -67,13 +96,13 @@ func (c *connection) exportFollower(ctx context.Context) (*snapshot.Exported, er
 	// Nothing from other regions is applied meanwhile, and a settled database has no
 	// local commits: the snapshot holds exactly what was applied before the export.
 	stand := func() (slots map[*shard.Shard]paxosgroup.Slot, err error) {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		if !c.shards.AllRunning() {
+		x.mu.Lock()
+		defer x.mu.Unlock()
+		if !x.shards.AllRunning() {
 			return nil, shard.ErrNotSettled
 		}
 		slots = make(map[*shard.Shard]paxosgroup.Slot)
-		for _, s := range c.shards.Running() {
+		for _, s := range x.shards.Running() {
 			if !s.Settled() {
 				return nil, shard.ErrNotSettled
 			}
@@ -87,11 +116,11 @@ func (c *connection) exportFollower(ctx context.Context) (*snapshot.Exported, er
 	if err != nil {
 		return nil, err
 	}
-	e, err := c.session.Replay().Export(short)
+	e, err := x.session.Replay().Export(short)
 	if err != nil {
 		return nil, err
 	}
-	further, err := c.holdDatabases(short)
+	further, err := x.holdDatabases(short)
 	if err != nil {
 		e.Release()
 		return nil, err
@@ -101,27 +130,27 @@ func (c *connection) exportFollower(ctx context.Context) (*snapshot.Exported, er
 		e.Release()
 		return nil, err
 	}
-	return c.exported(ctx, e.Name, further, slots, e.Release)
+	return x.exported(ctx, e.Name, further, slots, e.Release)
 }
 
-// exportLeader exports the snapshot that comes with a new replication slot. That is an
+// FromLeader exports the snapshot that comes with a new replication slot. That is an
 // exact prefix of the WAL, which an ordinary snapshot is not. It may include commits
 // that are not effective yet, so it is handed out only when all of them are.
 //
 // The region may lead some shards and follow others: replay of these rests until the
 // snapshot is there. They must be settled, because replay counts this region's own commits
 // as applied even while it rests, and the image would claim some that its snapshot lacks.
-func (c *connection) exportLeader(ctx context.Context) (e *snapshot.Exported, err error) {
-	c.mu.Lock()
-	led, shards, complete := c.shards.Directory().Tenures(), c.shards.Running(), c.shards.AllRunning()
-	c.mu.Unlock()
+func (x *Exporter) FromLeader(ctx context.Context) (e *snapshot.Exported, err error) {
+	x.mu.Lock()
+	led, shards, complete := x.shards.Directory().Tenures(), x.shards.Running(), x.shards.AllRunning()
+	x.mu.Unlock()
 	followed := slices.DeleteFunc(slices.Clone(shards), func(s *shard.Shard) bool {
 		return slices.ContainsFunc(led, func(t shard.Tenure) bool { return t.Log == s })
 	})
 	if len(led) == 0 || !complete {
 		return nil, shard.ErrNotSettled
 	}
-	conn, err := c.server.ConnectWalsender(ctx, purpose.Export) // the snapshot lasts as long as the connection
+	conn, err := x.server.ConnectWalsender(ctx, purpose.Export) // the snapshot lasts as long as the connection
 	if err != nil {
 		return nil, fmt.Errorf("connect for an export: %w", err)
 	}
@@ -130,22 +159,22 @@ func (c *connection) exportLeader(ctx context.Context) (e *snapshot.Exported, er
 		defer cancel()
 		conn.Close(ctx)
 	}
-	resume, err := c.shards.PauseReplay(ctx, followed)
+	resume, err := x.shards.PauseReplay(ctx, followed)
 	if err != nil {
 		release()
 		return nil, err
 	}
 	defer resume()
-	c.mu.Lock()
-	same := c.shards.Directory().LeadsOnly(led)
-	c.mu.Unlock()
+	x.mu.Lock()
+	same := x.shards.Directory().LeadsOnly(led)
+	x.mu.Unlock()
 	if !same { // this region was about to lead one of those that it followed
 		release()
 		return nil, shard.ErrNotSettled
 	}
 	slotCtx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	further, err := c.holdDatabases(slotCtx) // before the slot, so that vacuum keeps the rows of its snapshot
+	further, err := x.holdDatabases(slotCtx) // before the slot, so that vacuum keeps the rows of its snapshot
 	if err != nil {
 		release()
 		return nil, fmt.Errorf("export: %w", err)
@@ -155,7 +184,7 @@ func (c *connection) exportLeader(ctx context.Context) (e *snapshot.Exported, er
 			further.release()
 		}
 	}()
-	stopWatching := c.watchExport(slotCtx, conn.PID()) // the next call waits for every running transaction
+	stopWatching := x.watchExport(slotCtx, conn.PID()) // the next call waits for every running transaction
 	made, err := pglogrepl.CreateReplicationSlot(slotCtx, conn, "quorate_export_"+pgserver.NewIncarnation().String(), "pgoutput",
 		pglogrepl.CreateReplicationSlotOptions{Temporary: true, SnapshotAction: "EXPORT_SNAPSHOT"})
 	stopWatching(err == nil)
@@ -171,7 +200,7 @@ func (c *connection) exportLeader(ctx context.Context) (e *snapshot.Exported, er
 	slots := make(map[*shard.Shard]paxosgroup.Slot)
 	nudged := make(chan error, 1)
 	go func() {
-		probe, err := c.server.Connect(slotCtx, purpose.Export)
+		probe, err := x.server.Connect(slotCtx, purpose.Export)
 		if err == nil {
 			_, err = probe.Exec(slotCtx, "SELECT pg_logical_emit_message(true, $1, 'export')", entry.LocalPrefix)
 			probe.Close(context.WithoutCancel(slotCtx))
@@ -180,19 +209,19 @@ func (c *connection) exportLeader(ctx context.Context) (e *snapshot.Exported, er
 	}()
 	lost := errors.New("this region lost leadership during the export")
 	var unknown error
-	err = c.mu.Await(slotCtx, func() bool {
+	err = x.mu.Await(slotCtx, func() bool {
 		if !placement.Held(led) {
 			return true
 		}
-		for _, p := range c.ledger.Pending {
+		for _, p := range x.ledger.Pending {
 			if p.Of != nil && p.LSN <= point && p.LSN > p.Of.Judged() {
 				return false
 			}
 		}
-		if c.ledger.Captured < point {
+		if x.ledger.Captured < point {
 			return false
 		}
-		if !c.shards.Directory().LeadsOnly(led) {
+		if !x.shards.Directory().LeadsOnly(led) {
 			unknown = shard.ErrNotSettled
 			return true
 		}
@@ -211,16 +240,16 @@ func (c *connection) exportLeader(ctx context.Context) (e *snapshot.Exported, er
 		err = lost
 	}
 	if err == nil {
-		err = further.align(slotCtx, c.server.SuperuserDSN(), made.SnapshotName)
+		err = further.align(slotCtx, x.server.SuperuserDSN(), made.SnapshotName)
 	}
 	if err != nil {
 		release()
 		return nil, fmt.Errorf("export: %w", err)
 	}
-	e, err = c.exported(ctx, made.SnapshotName, further, slots, release)
+	e, err = x.exported(ctx, made.SnapshotName, further, slots, release)
 	if err == nil {
 		e.Writable = true
-		e.Verify = func(ctx context.Context) error { return c.markAgain(ctx, led) }
+		e.Verify = func(ctx context.Context) error { return x.markAgain(ctx, led) }
 	}
 	return e, err
 }
@@ -229,23 +258,23 @@ func (c *connection) exportLeader(ctx context.Context) (e *snapshot.Exported, er
 // just sent. An image of the leader holds the sequences' values without the marks ahead
 // of them, and marks chosen before its slot are not replayed into it. A region that
 // starts from the image must receive new marks before it may lead.
-func (c *connection) markAgain(ctx context.Context, led []shard.Tenure) error {
+func (x *Exporter) markAgain(ctx context.Context, led []shard.Tenure) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	marked := []entry.Database{entry.FirstDatabase}
 	lost := false
 	gaveUp := func() bool { lost = lost || !placement.Held(led); return lost }
-	c.mu.Update(func() {
+	x.mu.Update(func() {
 		if slices.ContainsFunc(led, func(t shard.Tenure) bool { return t.Log.IsMain() }) {
-			marked = c.databases.IDs()
+			marked = x.databases.IDs()
 		}
 		for _, db := range marked {
 			if !gaveUp() {
-				c.shards.DirectoryOf(db).Marks.Tracker = sequence.NewTracker()
+				x.shards.DirectoryOf(db).Marks.Tracker = sequence.NewTracker()
 			}
 		}
 	})
-	err := c.shards.AwaitMarks(ctx, marked, gaveUp)
+	err := x.shards.AwaitMarks(ctx, marked, gaveUp)
 	if err == nil && lost {
 		err = errors.New("this region lost leadership while it sent the image")
 	}
@@ -256,9 +285,9 @@ func (c *connection) markAgain(ctx context.Context, led []shard.Tenure) error {
 }
 
 // exported describes a snapshot that has everything up to a slot of each shard's log.
-func (c *connection) exported(ctx context.Context, name string, further *heldDatabases, slots map[*shard.Shard]paxosgroup.Slot, release func()) (*snapshot.Exported, error) {
-	e := &snapshot.Exported{ConnString: c.server.SuperuserDSN(), SnapshotName: name, Further: further.further(), Slot: uint64(slots[c.main]), Incarnation: uint64(c.region.database.incarnation)}
-	held := []func(){release, further.release, c.region.cpus.UseAll()}
+func (x *Exporter) exported(ctx context.Context, name string, further *heldDatabases, slots map[*shard.Shard]paxosgroup.Slot, release func()) (*snapshot.Exported, error) {
+	e := &snapshot.Exported{ConnString: x.server.SuperuserDSN(), SnapshotName: name, Further: further.further(), Slot: uint64(slots[x.main]), Incarnation: uint64(x.incarnation)}
+	held := []func(){release, further.release, x.cpus.UseAll()}
 	e.Release = func() {
 		for _, f := range slices.Backward(held) {
 			f()
@@ -278,7 +307,7 @@ func (c *connection) exported(ctx context.Context, name string, further *heldDat
 	}
 	var shards []seeding.ShardImage
 	earlier := seeding.Earlier{}
-	for _, s := range c.shards.All() {
+	for _, s := range x.shards.All() {
 		needs := s.Needs(slots[s])
 		claim, err := s.Space().Holds().Claim(shardlog.Image, needs, yielded) // from before the receiver reads the base
 		if err != nil {
@@ -300,9 +329,9 @@ func (c *connection) exported(ctx context.Context, name string, further *heldDat
 			e.Base = paxosgroup.EncodeBase(base)
 			continue
 		}
-		c.mu.Lock()
+		x.mu.Lock()
 		record := s.Placement()
-		c.mu.Unlock()
+		x.mu.Unlock()
 		record.Members, record.Cut, record.Checkpoints = paxosgroup.EncodeMembership(base.Membership), false, nil
 		shards = append(shards, seeding.ShardImage{Record: record, Base: paxosgroup.EncodeBase(base)})
 	}
@@ -315,7 +344,7 @@ func (c *connection) exported(ctx context.Context, name string, further *heldDat
 			return fail(err)
 		}
 	}
-	if e.BinDir, err = c.server.BinDir(ctx); err != nil {
+	if e.BinDir, err = x.server.BinDir(ctx); err != nil {
 		return fail(err)
 	}
 	return e, nil
