@@ -49,7 +49,7 @@ func (r *Region) noteHoldup(h capture.Holdup) {
 func (r *Region) Entry(ctx context.Context, p entry.Payload) error {
 	r.mu.Lock()
 	s, term, times := r.shards.OfGroup(r.ledger.Capturing.Of.Group), r.ledger.Capturing.Term, r.receiving
-	begin, page, marksFirst := r.ledger.Capturing.LSN, r.carried.walPage, r.mayPassMarks(&p)
+	begin, page, marksFirst := r.ledger.Capturing.LSN, r.carried.WALPageBytes(), r.mayPassMarks(&p)
 	r.mu.Unlock()
 	if marksFirst { // the commits before it need not wait
 		if err := s.Propose(ctx); err != nil {

@@ -138,3 +138,11 @@ func (r *Region) confirmedTo(end entry.LSN, terms map[*shard.Shard]paxosgroup.Ba
 	}
 	return r.stream.Confirmed() >= end, nil
 }
+
+// EffectiveTo reports whether main's commits up to a position are captured and effective. The caller holds mu.
+func (r *Region) EffectiveTo(end entry.LSN) bool {
+	first := slices.IndexFunc(r.ledger.Pending, func(p shard.Position) bool {
+		return p.Of == r.main.Account() && p.LSN > r.main.Account().Judged()
+	})
+	return r.ledger.Captured >= end && !r.ledger.Full && (first < 0 || r.ledger.Pending[first].LSN > end)
+}

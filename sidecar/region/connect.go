@@ -116,7 +116,7 @@ func (c *connection) connectReplay(ctx context.Context) (err error) {
 		return err
 	}
 	c.session = c.newSession(c.main)
-	c.exporter = c.newExporter()
+	c.roles, c.exporter = c.newRolesFollower(), c.newExporter()
 	mainReplay := c.shardReplay(c.session, state.Origin())
 	mainReplay.Builder = c.databases.First().Builder
 	if err := c.session.StartMain(ctx, state.Opening, mainReplay); err != nil {
@@ -213,7 +213,7 @@ func (c *connection) joinAll(ctx context.Context) error {
 
 // shardReplay is replayConfig for the log of a shard in the first database.
 func (c *connection) shardReplay(se *shard.Session, origin string) replay.Config {
-	cfg := c.replayConfig(c.databases.First(), origin, c.applyGlobals)
+	cfg := c.replayConfig(c.databases.First(), origin, c.roles.Apply)
 	cfg.Shard, cfg.Place, cfg.Logger = se.Shard().Name(), se.ReplayPlacement, se.Shard().Logger()
 	// Only where the region leads another shard does a COMMIT wait while replay runs.
 	cfg.SpareCommits = func() bool { return len(se.Shard().Neighbours()) > 0 }

@@ -22,6 +22,7 @@ import (
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/sidecar/region/export"
+	"quorate/sidecar/region/pgroles"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/shard/database"
 	"quorate/sidecar/shard/monitor"
@@ -71,10 +72,11 @@ type connection struct {
 	replays      []*replay.Shared  // connections that replay secondary shards in turn
 	aside        *replay.Shared    // another one, for what takes long; nil if the server has no room for it
 
-	databases *database.Set    // nil until the server has been examined
-	session   *shard.Session   // main's; nil until the connections are open
-	parts     []*shard.Session // those of all shards, main's first; mu guards it
-	exporter  *export.Exporter // nil until the connections are open
+	databases *database.Set     // nil until the server has been examined
+	session   *shard.Session    // main's; nil until the connections are open
+	parts     []*shard.Session  // those of all shards, main's first; mu guards it
+	roles     *pgroles.Follower // nil until the connections are open
+	exporter  *export.Exporter  // the same
 
 	probed       internals.Report // at the beginning
 	mayUnpublish atomic.Bool      // see proveDecoding
@@ -155,18 +157,18 @@ func (c *connection) run(ctx context.Context) error {
 
 // serve runs the connection's goroutines until the first fails. applied is where the database is in main's log.
 func (c *connection) serve(ctx context.Context, applied paxosgroup.Slot) error {
-	c.mu.Update(func() { c.region.carried.sentTo, c.region.carried.walPage = 0, 0 }) // the server may be another one
+	c.mu.Update(c.region.carried.ForgetWAL)
 	g, together := errgroup.WithContext(ctx)
 	c.controls.CancelOn(together.Done())
 	for _, run := range []func(context.Context) error{
-		c.resolveDoubts, c.watchdog, c.guardOtherDatabases, c.throttle, c.raiseLevel, c.vet, c.keepGlobals, c.repeatProbes, c.proveDecoding,
+		c.resolveDoubts, c.watchdog, c.guardOtherDatabases, c.throttle, c.raiseLevel, c.newVetter().Run, c.roles.Run, c.repeatProbes, c.proveDecoding,
 		c.truncateLogs, c.session.PredecodeWAL, c.shards.Expedite, c.runMainRoles,
 		c.databases.Run, c.proveFlushes, c.watchWaits, c.endOversized, c.tryLogins, c.noteIntact,
 	} {
 		g.Go(func() error { return run(together) })
 	}
 	g.Go(func() error {
-		c.awaitSetBack(together, applied)
+		c.roles.AwaitSetBack(together, applied)
 		return c.session.RunReplay(together)
 	})
 	g.Go(func() error { return c.captureToTheEnd(ctx, together) })

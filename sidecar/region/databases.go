@@ -17,6 +17,7 @@ import (
 	"quorate/replication/sequence"
 	"quorate/replication/sqltext"
 	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/region/pgroles"
 	"quorate/sidecar/region/sqlviews"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/shard/database"
@@ -34,7 +35,7 @@ func (c *connection) connectDatabases(ctx context.Context) error {
 	c.databases = database.NewSet(database.Config{
 		Region: databasesRegion{c}, Monitor: c.mu, Server: c.server, Logger: c.log, Name: c.cfg.Region, Shard: c.main.Name(), DataDir: c.cfg.DataDir,
 		ClusterID: c.region.clusterID, Incarnation: c.region.database.incarnation, Unfit: c.unfitForFurther(), ObstacleElsewhere: c.region.obstacleElsewhere,
-		Committed: &c.committed, WithoutRoles: !c.cfg.ReplicateRoles, Refused: c.noteRefused, WantsSnapshot: c.region.snapshots.Want,
+		Committed: &c.committed, WithoutRoles: !c.cfg.ReplicateRoles, Refused: c.region.carried.NoteRefused, WantsSnapshot: c.region.snapshots.Want,
 		Prepare: c.prepareFurther, NewSampler: c.newSampler, Replay: c.furtherReplay, Streaming: c.streamingConfig, Serve: c.serveDatabase,
 	})
 	err := c.databases.Connect(ctx)
@@ -51,7 +52,7 @@ func (c *connection) unfitForFurther() string {
 	switch {
 	case !c.cfg.ReplicateRoles:
 		return "replicate_roles is off in this region: turn it on in all regions"
-	case c.rolesLost():
+	case pgroles.Lost(c.probed):
 		return "this region's server has failed a probe that the replication of roles needs: see paxosctl doctor"
 	}
 	return ""
@@ -184,7 +185,7 @@ func (f databasesRegion) AwaitEffective(ctx context.Context, term paxosgroup.Bal
 	ended := false
 	err := f.c.mu.Await(ctx, func() bool {
 		ended = term.IsZero() || f.c.region.conn != f.c || f.c.main.Proposing() != term
-		return ended || f.c.effectiveTo(end)
+		return ended || f.c.region.EffectiveTo(end)
 	})
 	if ended {
 		return errTermEnded

@@ -1,7 +1,7 @@
 // Package region runs this region's database: its incarnations from set-up to replacement, the
-// connections to PostgreSQL, the capture and confirmation of local commits, roles and settings,
-// repair, and images for other regions. It owns the shards, and implements what they ask of
-// the database.
+// connections to PostgreSQL, the capture and confirmation of local commits, and repair. It owns
+// the shards, and implements what they ask of the database. Below it, package pgroles replicates
+// roles and settings, and package export takes the snapshots of images.
 //
 // What is always true:
 //

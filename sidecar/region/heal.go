@@ -204,7 +204,7 @@ func (r *Region) fetchImage(ctx context.Context, db *pgserver.Server, member *cl
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errWaits, err)
 	}
-	endSparing := r.spareImageRoles()
+	endSparing := r.carried.SpareImageRoles()
 	release := func() {
 		endSparing()
 		returnPermit()

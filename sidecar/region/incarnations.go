@@ -206,8 +206,8 @@ func (r *Region) runIncarnation(ctx context.Context, db *pgserver.Server, member
 	}
 	r.mu.Update(func() {
 		if was := r.database.incarnation; was != 0 && was != inc {
-			r.doubt.Discard()       // with the former database
-			r.carried.applied = nil // which may have been in another server
+			r.doubt.Discard()         // with the former database
+			r.carried.ForgetApplied() // which may have been in another server
 		}
 		r.database, *r.ledger, r.held = incarnation{incarnation: inc}, shard.Ledger{}, false
 		r.shards.ForgetMarks()

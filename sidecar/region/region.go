@@ -26,6 +26,7 @@ import (
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/postgres/probing"
 	"quorate/sidecar/region/leadersnapshot"
+	"quorate/sidecar/region/pgroles"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/shard/monitor"
 	"quorate/sidecar/shard/seeding"
@@ -83,7 +84,7 @@ type Region struct {
 	// About the database, whatever its incarnation.
 	accessMu    sync.Mutex // held while the database is opened or closed to clients
 	logLevel    int        // as recorded in the database; 0: not read yet
-	carried     carriedGlobals
+	carried     *pgroles.Carried
 	standing    role.Standing // see watchStanding
 	unadopted   unadopted     // see NoteUnadopted
 	refusal     refusal       // errors with which the server ended the stream
@@ -134,6 +135,7 @@ func New(c Config) *Region {
 	r.shards = shard.NewSet(s, shard.Shared{Database: r, Monitor: r.mu, Ledger: r.ledger, Health: r.health, Stoppages: r.stoppages})
 	r.main = r.shards.Main()
 	r.log = r.main.Logger()
+	r.carried = pgroles.New(pgroles.Config{Region: r.cfg, Monitor: r.mu, Ledger: r.ledger, Shards: r.shards, Logger: r.log})
 	r.snapshots = leadersnapshot.New(leadersnapshot.Config{Region: r.cfg.Region, Leader: r.main.Leader, Dial: c.Dial, Logger: r.log})
 	r.shards.AddToStatus(r.addToStatus)
 	r.health.AddSource(r.reportHealth)

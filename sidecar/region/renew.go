@@ -29,15 +29,3 @@ func (c *connection) RenewControl(ctx context.Context) (*pgx.Conn, error) {
 	err := c.reopener.Renew(ctx, &c.ctl, purpose.Control, nil)
 	return c.ctl, err
 }
-
-// renew replaces the sessions of the vetting. The search of the WAL goes on where it has stopped.
-func (v *vetter) renew(ctx context.Context) error {
-	c := v.conn
-	if err := c.reopener.Renew(ctx, &c.committed.Importer, purpose.VettingSnapshot, nil); err != nil {
-		return err
-	}
-	if v.watcher == nil {
-		return c.reopener.Renew(ctx, &c.committed.Exporter, purpose.Vetting, nil)
-	}
-	return c.reopener.Renew(ctx, &c.committed.Exporter, purpose.Vetting, v.watcher.Resume)
-}

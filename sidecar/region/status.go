@@ -1,7 +1,6 @@
 package region
 
 import (
-	"cmp"
 	"time"
 
 	"quorate/sidecar/postgres/pgserver"
@@ -63,16 +62,6 @@ func (r *Region) addToStatus(name string, status *admin.RegionStatus) {
 	}
 }
 
-// RolesNotApplied describes the leader's roles and settings that this region could not apply; empty if there are none.
-func (r *Region) RolesNotApplied() string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if len(r.carried.problems) == 0 || r.main.Writable() {
-		return ""
-	}
-	return r.carried.problems[0].What
-}
-
 // reportHealth is a health.Source for the problems that follow from the region's state, or whose
 // text depends on the time.
 func (r *Region) reportHealth(name string, now time.Time, p *health.Report) {
@@ -100,8 +89,5 @@ func (r *Region) reportHealth(name string, now time.Time, p *health.Report) {
 	}
 	r.reportLostFeatures(p)
 	p.Add(health.AsyncCommits, health.Of(r.notWaiting.String(), "grep -r 'canceling wait for synchronous replication' /var/log/postgresql   # or its translation, if lc_messages is not English"))
-	leader := cmp.Or(r.main.TermRegion(), "LEADER")
-	p.Add(health.StrayRoles, health.Of(r.carried.stray.describe(leader), "psql -h HOST -c 'COMMAND'   # HOST: the server of region "+leader))
-	p.Add(health.StrayRoles, health.Of(r.carried.doubted.String(), "journalctl -u quorate --since -10min"))
-	p.Add(health.RolesNotApplied, health.Of(r.carried.String(), "journalctl -u quorate --since -10min"))
+	r.carried.Report(p)
 }

@@ -13,6 +13,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/replication/internals"
 	"quorate/sidecar/postgres/pgwire"
+	"quorate/sidecar/region/pgroles"
 	"quorate/sidecar/status/health"
 )
 
@@ -49,7 +50,7 @@ func (c *connection) makeSynchronous(ctx context.Context) error {
 			break
 		}
 	}
-	if err == nil && !c.rolesLost() && c.region.prober.ProveWaitingCommit(ctx, c.start) {
+	if err == nil && !pgroles.Lost(c.probed) && c.region.prober.ProveWaitingCommit(ctx, c.start) {
 		err = errProbeFailed
 	}
 	c.mu.Update(func() { c.region.held, c.region.database.synchronous = false, err == nil })

@@ -15,6 +15,9 @@ import (
 	"quorate/sidecar/shard/database"
 )
 
+// unreportedEvery is how often the leader looks for schema changes that fire no event trigger, while clients write.
+const unreportedEvery = 300 * time.Millisecond
+
 // sweepsApart is the least time between two searches of all relations and indexes.
 const sweepsApart = 2 * time.Second
 
@@ -48,7 +51,7 @@ func (c *connection) sendUnreported(ctx context.Context, d *database.Database) e
 	var led []shard.Tenure
 	writesDue, catalogsDue := d.Gauge.DueWithin(activity.ScanSkippedMax), c.server.Catalogs.DueWithin(activity.ScanSkippedMax)
 	for {
-		pause, cancel := d.Gauge.Pause(ctx, globalsEvery)
+		pause, cancel := d.Gauge.Pause(ctx, unreportedEvery)
 		<-pause.Done()
 		cancel()
 		c.mu.Lock()

@@ -14,7 +14,7 @@ func TestSweepFollowsEveryCommit(t *testing.T) {
 		var u unreportedSender
 		now, arrivals := time.Unix(0, 0), uint64(1)
 		step := func(waiting bool) (look, sweep bool) {
-			now = now.Add(globalsEvery)
+			now = now.Add(unreportedEvery)
 			return u.plan(now, arrivals, waiting)
 		}
 		for range 1 + random.IntN(30) {
@@ -26,7 +26,7 @@ func TestSweepFollowsEveryCommit(t *testing.T) {
 			step(true)
 		}
 		swept := false
-		for range sweepsApart/globalsEvery + 2 {
+		for range sweepsApart/unreportedEvery + 2 {
 			_, sweep := step(false)
 			swept = swept || sweep
 		}

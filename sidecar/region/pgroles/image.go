@@ -1,4 +1,4 @@
-package region
+package pgroles
 
 import (
 	"context"
@@ -17,31 +17,31 @@ import (
 // set back if roles.json is lost.
 const setBackWithin = 10 * time.Second
 
-// spareImageRoles keeps the roles of an image from being set back, until end is called. They are newer than
+// SpareImageRoles keeps the roles of an image from being set back, until end is called. They are newer than
 // those of replay, and the new database needs them. Afterwards the last state is applied once more, because the
 // server may then have some roles as replay has them, and some as the image has them.
-func (r *Region) spareImageRoles() (end func()) {
-	r.mu.Update(func() { r.carried.loading = true })
+func (c *Carried) SpareImageRoles() (end func()) {
+	c.mu.Update(func() { c.loading = true })
 	return func() {
-		r.mu.Update(func() { r.carried.loading, r.carried.refused = false, true })
+		c.mu.Update(func() { c.loading, c.refused = false, true })
 	}
 }
 
 // rolesAreSetBack lets replay go on after the last state was applied once more, unless a load has run meanwhile, or
 // one of its roles could not be dropped.
-func (c *connection) rolesAreSetBack() {
-	brought, unreadable := c.region.seeder(c.server, c.member).BroughtRoles()
-	c.mu.Update(func() {
-		carried := &c.region.carried
+func (f *Follower) rolesAreSetBack() {
+	brought, unreadable := f.images.BroughtRoles()
+	f.mu.Update(func() {
+		carried := f.carried
 		stays := len(carried.problems) > 0 && (unreadable != nil || carried.hasBeyondLeader(brought))
 		if !carried.loading && !carried.refused && !stays {
-			c.main.Stops().SetImageRoles(false)
+			f.main.Stops().SetImageRoles(false)
 		}
 	})
 }
 
 // hasBeyondLeader reports whether the server may have one of some roles although the last state lacks it.
-func (c *carriedGlobals) hasBeyondLeader(roles []string) bool {
+func (c *Carried) hasBeyondLeader(roles []string) bool {
 	if c.applied == nil {
 		return true
 	}
@@ -49,23 +49,23 @@ func (c *carriedGlobals) hasBeyondLeader(roles []string) bool {
 	return slices.ContainsFunc(roles, func(role string) bool { return !slices.Contains(leaders, role) })
 }
 
-// awaitSetBack waits until the roles are set back, if replay had stopped behind the slot applied and the sidecar has
+// AwaitSetBack waits until the roles are set back, if replay had stopped behind the slot applied and the sidecar has
 // restarted since a load brought some.
-func (c *connection) awaitSetBack(ctx context.Context, applied paxosgroup.Slot) {
-	stopped := slices.ContainsFunc(c.region.stoppages.All(), func(s replaystop.Stop) bool {
-		return s.Incarnation == c.region.Incarnation() && s.Shard == c.main.Stops().StopKey() && s.Ended.IsZero() && s.Slot > applied
+func (f *Follower) AwaitSetBack(ctx context.Context, applied paxosgroup.Slot) {
+	stopped := slices.ContainsFunc(f.stoppages.All(), func(s replaystop.Stop) bool {
+		return s.Incarnation == f.incarnation && s.Shard == f.main.Stops().StopKey() && s.Ended.IsZero() && s.Slot > applied
 	})
 	if !stopped {
 		return
 	}
-	if brought, err := c.region.seeder(c.server, c.member).BroughtRoles(); err == nil && len(brought) == 0 {
+	if brought, err := f.images.BroughtRoles(); err == nil && len(brought) == 0 {
 		return
 	}
 	var restarted bool
-	c.mu.Update(func() {
-		if restarted = c.main.Stops().Halt().Stop == nil; restarted {
-			c.main.Stops().SetImageRoles(true)
-			c.region.carried.refused = true
+	f.mu.Update(func() {
+		if restarted = f.main.Stops().Halt().Stop == nil; restarted {
+			f.main.Stops().SetImageRoles(true)
+			f.carried.refused = true
 		}
 	})
 	if !restarted { // replay still knows why it has stopped
@@ -73,7 +73,7 @@ func (c *connection) awaitSetBack(ctx context.Context, applied paxosgroup.Slot) 
 	}
 	limited, cancel := context.WithTimeout(ctx, setBackWithin)
 	defer cancel()
-	if c.mu.Await(limited, func() bool { return !c.main.Stops().Halt().ImageRoles }) != nil && ctx.Err() == nil {
-		c.mu.Update(c.main.Stops().StopForImageRoles)
+	if f.mu.Await(limited, func() bool { return !f.main.Stops().Halt().ImageRoles }) != nil && ctx.Err() == nil {
+		f.mu.Update(f.main.Stops().StopForImageRoles)
 	}
 }

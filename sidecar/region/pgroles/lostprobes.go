@@ -1,4 +1,4 @@
-package region
+package pgroles
 
 import (
 	"context"
@@ -9,28 +9,28 @@ import (
 
 // Where a probe of the feature internals.Roles has failed, the sidecar cannot read a waiting commit,
 // or cannot find it in the WAL. It cannot replicate a command on roles before its COMMIT returns
-// then. Gateways refuse such commands. The vetter ends the sessions that run one all the same, and
+// then. Gateways refuse such commands. The Vetter ends the sessions that run one all the same, and
 // holds up no other commit.
 
-// rolesLost reports whether that is so.
-func (c *connection) rolesLost() bool {
-	return c.probed.Failed(internals.SnapshotFile) || c.probed.Failed(internals.WALCatalogs) || c.probed.Failed(internals.WaitingCommit)
+// Lost reports whether a server has failed such a probe.
+func Lost(probed internals.Report) bool {
+	return probed.Failed(internals.SnapshotFile) || probed.Failed(internals.WALCatalogs) || probed.Failed(internals.WaitingCommit)
 }
 
 // newWatcher returns nil if this server's WAL is not understood.
-func (c *connection) newWatcher(ctx context.Context) (*globals.Watcher, error) {
-	if c.probed.Failed(internals.WALCatalogs) {
+func (v *Vetter) newWatcher(ctx context.Context) (*globals.Watcher, error) {
+	if v.probed.Failed(internals.WALCatalogs) {
 		return nil, nil
 	}
-	watcher, err := globals.NewWatcher(ctx, c.committed.Exporter, uint64(c.redelivered))
-	if err == nil && c.rolesLost() {
+	watcher, err := globals.NewWatcher(ctx, v.committed.Exporter, uint64(v.redelivered))
+	if err == nil && Lost(v.probed) {
 		watcher.OnlyCertain()
 	}
 	return watcher, err
 }
 
 // roundWithoutRoles is round for such a server.
-func (v *vetter) roundWithoutRoles(ctx context.Context) (done bool, err error) {
+func (v *Vetter) roundWithoutRoles(ctx context.Context) (done bool, err error) {
 	if v.watcher != nil {
 		found, _, err := v.watcher.Commits(ctx) // where the WAL cannot be followed, the locks still tell
 		if err != nil {
@@ -38,7 +38,7 @@ func (v *vetter) roundWithoutRoles(ctx context.Context) (done bool, err error) {
 		}
 		v.suspects = append(v.suspects, found...)
 	}
-	writers, err := v.conn.committed.RoleWriters(ctx)
+	writers, err := v.committed.RoleWriters(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -49,7 +49,7 @@ func (v *vetter) roundWithoutRoles(ctx context.Context) (done bool, err error) {
 	if term.IsZero() && !follows {
 		return false, nil // ending a session would show its commit, of which it is not known whether it counts
 	}
-	ended, err := v.conn.committed.EndTransactions(ctx, append(writers, v.suspects...))
+	ended, err := v.committed.EndTransactions(ctx, append(writers, v.suspects...))
 	if err != nil {
 		return false, err
 	}
@@ -57,7 +57,7 @@ func (v *vetter) roundWithoutRoles(ctx context.Context) (done bool, err error) {
 		v.log.Warn("terminated sessions that changed roles or settings, because this server has failed a probe: see paxosctl status", "sessions", ended)
 	}
 	if term.IsZero() {
-		v.mu.Update(func() { v.conn.region.carried.refused = true })
+		v.mu.Update(func() { v.carried.refused = true })
 	} else if done, err = v.replicate(ctx, term); !done || err != nil { // what has committed stands
 		return false, err
 	}
