@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/postgres/admission"
 	"quorate/sidecar/status/health"
 	"quorate/tick"
@@ -65,7 +66,7 @@ func turnOn(cfg *config.Config) string {
 	if cfg.Record() != nil {
 		return "paxosctl cluster set enforce_pg_hba=true # " + after
 	}
-	return "sudoedit /etc/quorate/region.yaml # write enforce_pg_hba: true and restart the sidecar, " + after
+	return fixes.EditConfig.Text("write enforce_pg_hba: true and restart the sidecar, " + after)
 }
 
 // checkEnforcing refuses enforce_pg_hba if this region, which leads, is known to refuse every client with it.

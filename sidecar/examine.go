@@ -8,6 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/sidecar/gateway/state"
+	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/operator/console/consolepb"
 	"quorate/sidecar/operator/diagnoser"
 	"quorate/sidecar/operator/examination"
@@ -42,7 +43,7 @@ func (b *backend) examine(ctx context.Context, within time.Duration) *diagnosisp
 	} else {
 		subject.Known.Silent, subject.AwaitsOthers = true, b.member != nil && b.member.AwaitsOthers()
 		subject.Known.Findings = []*diagnosispb.Finding{{Severity: diagnosis.SeverityError, Region: b.cfg.Region, Check: "health", Code: string(b.outside().Problems[0]),
-			Problem: cmp.Or(b.seeding.Problem(), b.seeding.String(), note), Fix: "journalctl -u quorate -n 50"}}
+			Problem: cmp.Or(b.seeding.Problem(), b.seeding.String(), note), Fix: fixes.ShowLog.Text()}}
 	}
 	return examination.Examine(ctx, subject, within)
 }

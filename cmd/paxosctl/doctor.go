@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -15,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/status"
 
+	"quorate/deploy/sandbox"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/diagnosis"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
@@ -154,28 +154,9 @@ func trySchema(ctx context.Context, endpoints []endpoint) ([]*diagnosispb.Findin
 // fixFrom returns the fix for a region as it is typed by an operator who asks e.
 func fixFrom(cmd *cobra.Command, e endpoint, fix, region string) string {
 	if e.in != nil {
-		fix = inSandbox(fix, e.dir, region)
+		fix = sandbox.Fix(fix, e.dir, region)
 	}
 	return withFlags(cmd, fix) // diagnosis.Findings has made it for the site of the region
-}
-
-// inSandbox returns a fix as it is done for a region of the sandbox in dir, which has no
-// systemd unit.
-func inSandbox(fix, dir, region string) string {
-	switch {
-	case fix == diagnosis.CheckNetwork:
-		return fmt.Sprintf("paxosctl dev heal %s --dir %s", region, dir)
-	case strings.HasPrefix(fix, "systemctl status"):
-		return fmt.Sprintf("paxosctl dev status --dir %s; paxosctl dev start %s --dir %[1]s", dir, region)
-	case strings.HasPrefix(fix, "journalctl -u quorate"):
-		return "tail -n 50 " + filepath.Join(dir, region, "log", "quorate.log")
-	}
-	if arguments, is := strings.CutPrefix(fix, "psql "); is {
-		return fmt.Sprintf("paxosctl dev psql %s --dir %s %s", region, dir, arguments)
-	}
-	certificates := filepath.Join(dir, "tls")
-	fix = strings.ReplaceAll(fix, "--ca-dir ca "+region+"/", "--ca-dir "+certificates+" "+certificates+"/")
-	return strings.ReplaceAll(fix, "/var/log/postgresql", filepath.Join(dir, region, "log", "postgres.log"))
 }
 
 // reportsOf returns one report of each region. A single endpoint asks the others.

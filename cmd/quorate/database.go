@@ -21,6 +21,7 @@ import (
 	"quorate/replication/preflight"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/postgres/probing"
 	"quorate/sidecar/status/site"
@@ -47,7 +48,7 @@ func connect(ctx context.Context, cfg config.Config) (*pgx.Conn, error) {
 		}
 		err = fmt.Errorf("connect to this region's PostgreSQL (postgres.dsn): %w", err)
 		if _, answered := errors.AsType[*pgconn.PgError](err); !answered {
-			err = fmt.Errorf("%w\nIf the server does not run, start it: systemctl start postgresql", err)
+			err = fmt.Errorf("%w\nIf the server does not run, start it: %s", err, fixes.StartServer.Text())
 		} else if pgserver.IsCode(err, "55000") {
 			err = fmt.Errorf("%w\nThe sidecar has closed it until it is repaired or replaced: paxosctl status --watch", err)
 		}

@@ -14,6 +14,7 @@ import (
 	"quorate/replication/pgsession"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/sidecar/shard/database"
 	"quorate/sidecar/status/health"
@@ -44,7 +45,7 @@ func (c *connection) raiseLevel(ctx context.Context) error {
 			}
 			waits = awaitedGateways(c.cfg, behind)
 		}
-		c.region.health.Set(health.LogLevel, health.Of(waits, "apt install ./quorate_VERSION_amd64.deb && systemctl restart quorate"))
+		c.region.health.Set(health.LogLevel, health.Of(waits, fixes.UpgradeSidecar.Text()))
 		select {
 		case <-ctx.Done():
 			return nil

@@ -3,6 +3,7 @@ package region
 import (
 	"time"
 
+	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/diagnosis"
@@ -43,7 +44,7 @@ func (r *Region) Examine(warnings ...health.Problem) Examined {
 		}
 	}
 	if status.Discarded != "" {
-		add(diagnosis.SeverityWarning, "", "transactions that had committed there only were discarded: look at the file, run on the leader what still makes sense, and move the file away", "less "+status.Discarded)
+		add(diagnosis.SeverityWarning, "", "transactions that had committed there only were discarded: look at the file, run on the leader what still makes sense, and move the file away", fixes.ShowFile.Text(status.Discarded))
 	}
 	return e
 }
@@ -67,7 +68,7 @@ func (r *Region) addToStatus(name string, status *admin.RegionStatus) {
 func (r *Region) reportHealth(name string, now time.Time, p *health.Report) {
 	p.Add(health.RegionsDiffer, r.lowLevelProblem())
 	for _, refusal := range r.others.TooOld() {
-		p.Add(health.LogLevel, health.Of(refusal, "systemctl stop quorate # on that machine, before you install the new package there"))
+		p.Add(health.LogLevel, health.Of(refusal, fixes.StopForUpgrade.Text()))
 	}
 	p.Add(health.Divergent, health.Of(r.database.divergent, health.FollowStatus))
 	p.Add(health.NoSoundDatabase, health.Of(r.noSoundDatabase()))
@@ -88,6 +89,6 @@ func (r *Region) reportHealth(name string, now time.Time, p *health.Report) {
 		p.Add(health.RemoteApply, health.Of("commits with synchronous_commit = remote_apply wait for region "+u.region+", which has not applied them", health.ShowStatus))
 	}
 	r.reportLostFeatures(p)
-	p.Add(health.AsyncCommits, health.Of(r.notWaiting.String(), "grep -r 'canceling wait for synchronous replication' /var/log/postgresql   # or its translation, if lc_messages is not English"))
+	p.Add(health.AsyncCommits, health.Of(r.notWaiting.String(), fixes.SearchServerLog.Text("canceling wait for synchronous replication")+"   # or its translation, if lc_messages is not English"))
 	r.carried.Report(p)
 }

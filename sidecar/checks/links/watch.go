@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/host/link"
 	"quorate/sidecar/status/health"
 	"quorate/tick"
@@ -51,7 +52,7 @@ const (
 	// loopbackRoundTrip is more than a packet takes within one machine, where no link is to blame.
 	loopbackRoundTrip = 100 * time.Microsecond
 
-	loadBBR = "sudo modprobe tcp_bbr && echo tcp_bbr | sudo tee /etc/modules-load.d/bbr.conf && sudo systemctl restart quorate"
+	loadBBR = string(fixes.LoadBBR)
 )
 
 // trouble says what is wrong with a link, and gives a command that mends or shows it. The text is empty for a sound link.

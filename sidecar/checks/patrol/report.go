@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/diagnosis"
 	"quorate/sidecar/status/health"
@@ -47,7 +48,7 @@ func (f *Finding) further() string {
 // wayOut is the command to type. Which side is right is the operator's decision.
 func (f *Finding) wayOut() string {
 	if f.Role != "" {
-		return "journalctl -u quorate --since -10min # on the machine of " + f.Differing[0] + ": says why; the region tries again when the cause is gone"
+		return fixes.ShowRecentLog.Text("10") + " # on the machine of " + f.Differing[0] + ": says why; the region tries again when the cause is gone"
 	}
 	command, remedy := "paxosctl verify", "paxosctl replay seed --region REGION on the machine of each region that is wrong"
 	if further := f.further(); further != "" {

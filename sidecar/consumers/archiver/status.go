@@ -10,13 +10,15 @@ import (
 
 	"quorate/backup"
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/diagnosis"
 	"quorate/sidecar/status/health"
 )
 
+var showLog = fixes.SearchLog.Text("archiv|backup")
+
 const (
-	showLog = "journalctl -u quorate --grep 'archiv|backup' -n 50"
 	// imageFailingLong is how long images must have failed before HEALTH says so. The first fails
 	// while a new cluster is still being seeded.
 	imageFailingLong = 30 * time.Second

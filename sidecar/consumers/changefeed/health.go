@@ -11,6 +11,7 @@ import (
 	"quorate/replication/feed"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/diagnosis"
 	"quorate/sidecar/status/health"
@@ -20,7 +21,7 @@ import (
 // elect a leader.
 const lagLong = 15 * time.Second
 
-const showFeedLog = "journalctl -u quorate --grep 'change feed|nats' -n 50"
+var showFeedLog = fixes.SearchLog.Text("change feed|nats")
 
 // ReportHealth is a health.Source: it adds what is wrong with the feed of a shard; for main, of any
 // shard. That is never a fault of the region, which serves clients all the same.
@@ -113,9 +114,9 @@ func describeWeakness(cfg *config.Config, feedSurvives, databaseSurvives int) (t
 	case len(without) > 0 && cfg.Record() != nil:
 		return text + "no NATS route is known to " + strings.Join(without, ", "), "paxosctl member set " + without[0] + " --nats-route HOST:7463"
 	case len(without) > 0:
-		return text + "set regions[].nats_route of " + strings.Join(without, ", ") + " in every region, and restart the sidecars", "sudoedit /etc/quorate/region.yaml"
+		return text + "set regions[].nats_route of " + strings.Join(without, ", ") + " in every region, and restart the sidecars", fixes.CorrectConfig.Text()
 	case feedSurvives == (feed.ReplicasFor(len(servers))-1)/2:
-		return text + "a stream has five replicas at most, and needs a majority of them", "less /usr/share/doc/quorate/docs/guides/feed.md"
+		return text + "a stream has five replicas at most, and needs a majority of them", fixes.ShowFile.Text("/usr/share/doc/quorate/docs/guides/feed.md")
 	}
 	return text + "a region's NATS server has not joined yet (each needs feed.enabled, this version, and room for feed.max_bytes), or a removed region's sidecar still runs", showFeedLog
 }

@@ -15,6 +15,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/operator/console/consolepb"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/region"
@@ -57,16 +58,16 @@ func Examine(ctx context.Context, s Subject, within time.Duration) *diagnosispb.
 	if open := cfg.OpenPorts(); open != "" {
 		fix := fmt.Sprintf("paxosctl cert issue --ca-dir ca --region %s --out %[1]s # once before, for all regions: paxosctl cert init %[2]s --ca-dir ca", cfg.Region, cfg.Cluster)
 		if cfg.TLS.Enabled() {
-			fix = "sed -i '/allow_plain/d' /etc/quorate/region.yaml && systemctl restart quorate"
+			fix = fixes.RefusePlain.Text()
 		}
 		e.add(diagnosis.SeverityWarning, "open_ports", open, fix)
 	}
 	if problem := cluster.MayCreateAgain(cfg); problem != "" {
-		e.add(diagnosis.SeverityWarning, "second_cluster", problem, "echo 'cluster_record: true' >>/etc/quorate/region.yaml")
+		e.add(diagnosis.SeverityWarning, "second_cluster", problem, fixes.AddSetting.Text("cluster_record: true"))
 	}
 	for _, d := range cfg.Overridden() {
 		e.add(diagnosis.SeverityWarning, "overridden", fmt.Sprintf("region.yaml sets %s to %s, but the cluster record's %s is in force", d.Key, d.From, d.To),
-			"sudoedit /etc/quorate/region.yaml # remove the setting, or change it with paxosctl cluster set")
+			fixes.EditConfig.Text("remove the setting, or change it with paxosctl cluster set"))
 	}
 	e.nextStart(cfg)
 	for _, dir := range cfg.Log.Directories() {

@@ -7,6 +7,7 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/host/credentials"
+	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/status/diagnosis"
 )
 
@@ -15,10 +16,10 @@ func (e *examination) nextStart(cfg *config.Config) {
 	const check = "next_start"
 	switch path, keys, err := cfg.Edited(func(file config.Config) error { return cluster.RequireStated(file, cfg.Record()) }); {
 	case err != nil:
-		e.add(diagnosis.SeverityWarning, check, "the sidecar cannot start again: "+strings.ReplaceAll(err.Error(), "\n", "; "), "sudoedit /etc/quorate/region.yaml")
+		e.add(diagnosis.SeverityWarning, check, "the sidecar cannot start again: "+strings.ReplaceAll(err.Error(), "\n", "; "), fixes.CorrectConfig.Text())
 	case len(keys) > 0:
 		e.add(diagnosis.SeverityWarning, check, fmt.Sprintf("%s has edits that the sidecar has not tried yet: %s", path, strings.Join(keys, ", ")),
-			"systemctl restart quorate # in one region after the other, while all others are well")
+			fixes.RestartSidecar.Text()+" # in one region after the other, while all others are well")
 	}
 	if !cfg.TLS.Enabled() {
 		return

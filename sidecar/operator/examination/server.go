@@ -15,6 +15,7 @@ import (
 	"quorate/replication/ownname"
 	"quorate/replication/pgsession"
 	"quorate/replication/preflight"
+	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/sidecar/status/diagnosis"
@@ -110,10 +111,10 @@ func reconnection(err error) string {
 		return pgserver.LocalCommand("postgres", "CREATE DATABASE NAME") + " # unless postgres.dsn has the wrong name"
 	}
 	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && (pg.Code == "58P01" || pg.Code == "XX000" && pg.Routine == "internal_load_library") {
-		return "systemctl restart postgresql # if its package was upgraded while it ran"
+		return fixes.RestartServer.Text() + " # if its package was upgraded while it ran"
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
-		return "systemctl status postgresql; top # it does not answer in time"
+		return fixes.ShowServerLoad.Text() + " # it does not answer in time"
 	}
 	if pgserver.Crowded(err) {
 		return "SELECT usename, application_name, state, count(*) FROM pg_stat_activity GROUP BY 1, 2, 3; -- then use a pool, or raise max_connections"

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/sidecar/host/fixes"
 )
 
 // The SQLSTATEs with which a server that runs refuses a login.
@@ -43,7 +45,6 @@ var namesMaintenance = regexp.MustCompile(`["«»„“「][ \x{A0}]?` + mainten
 
 // LockoutFix returns what an operator does about a server that refuses the sidecar's login, and "" for any other error.
 func LockoutFix(err error) string {
-	const correctDSN = "correct postgres.dsn in /etc/quorate/region.yaml, then run systemctl restart quorate"
 	pg, ok := errors.AsType[*pgconn.PgError](err)
 	switch {
 	case !ok:
@@ -51,11 +52,11 @@ func LockoutFix(err error) string {
 	case pg.Code == codeNotAccepting && namesMaintenance.MatchString(pg.Message):
 		return LocalCommand("template1", "ALTER DATABASE "+maintenanceDatabase+" ALLOW_CONNECTIONS true")
 	case pg.Code == codeWrongPassword:
-		return correctDSN + " # unless PostgreSQL's log says that the password has expired: then extend the role's VALID UNTIL"
+		return fixes.CorrectDSN.Text() + " # unless PostgreSQL's log says that the password has expired: then extend the role's VALID UNTIL"
 	case pg.Code != codeNotAuthorized:
 		return ""
 	case strings.Contains(pg.Message, "pg_hba.conf"):
-		return "systemctl reload postgresql # after you have admitted the role of postgres.dsn to all databases in pg_hba.conf"
+		return fixes.ReloadServer.Text() + " # after you have admitted the role of postgres.dsn to all databases in pg_hba.conf"
 	case strings.Contains(pg.Message, "does not exist"):
 		return "CREATE ROLE NAME SUPERUSER LOGIN PASSWORD 'PASSWORD'; -- as in postgres.dsn in /etc/quorate/region.yaml"
 	case strings.Contains(pg.Message, "not permitted to log in"):
@@ -63,5 +64,5 @@ func LockoutFix(err error) string {
 	case pg.Routine == "InitializeSessionUserId": // one of these two, in another language
 		return LocalCommand(maintenanceDatabase, "ALTER ROLE NAME LOGIN") + " # with the role of postgres.dsn; create that role if it does not exist"
 	}
-	return correctDSN
+	return fixes.CorrectDSN.Text()
 }

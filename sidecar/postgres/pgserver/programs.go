@@ -12,6 +12,7 @@ import (
 
 	"quorate/replication/pgversion"
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/fixes"
 )
 
 // verdictWithin bounds the wait of BinDir for the probe of the programs. Replay may wait for its caller.
@@ -51,7 +52,7 @@ func (e *ProgramsError) Error() string { return e.Problem + ": " + e.Fix() }
 
 // Fix is a command that helps.
 func (e *ProgramsError) Fix() string {
-	return fmt.Sprintf("apt install postgresql-client-%d # or name its directory in postgres.bin_dir in /etc/quorate/region.yaml", e.Major)
+	return fixes.InstallPrograms.Text(fmt.Sprint(e.Major))
 }
 
 // Programs returns the directory of PostgreSQL's programs for the version of conn's server: a

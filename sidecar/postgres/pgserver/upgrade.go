@@ -12,6 +12,7 @@ import (
 	"quorate/replication/catalog"
 	"quorate/replication/ownname"
 	"quorate/replication/pgsession"
+	"quorate/sidecar/host/fixes"
 )
 
 // upgradeLook is how often WatchUpgrade looks for what holds an upgrade up.
@@ -89,7 +90,7 @@ func (b *UpgradeBlocker) Problem() (text, fix string) {
 	}
 	state, fix := b.state, fmt.Sprintf("SELECT pg_terminate_backend(%d);", b.pid)
 	if b.commits { // ended by hand, the session would show its commit to other clients
-		state, fix = "waiting in COMMIT", "systemctl start quorate"
+		state, fix = "waiting in COMMIT", fixes.StartSidecar.Text()
 	}
 	return fmt.Sprintf("the upgrade of schema quorate waits for session %d of user %s (application %q, %s), which holds a lock", b.pid, b.user, b.application, state), fix
 }

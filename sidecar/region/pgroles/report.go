@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/status/health"
 )
 
@@ -17,12 +18,14 @@ const (
 	strayNamed = 3
 )
 
+var showRecentLog = fixes.ShowRecentLog.Text("10")
+
 // Report adds the problems with roles and settings to HEALTH. The caller holds the monitor.
 func (c *Carried) Report(p *health.Report) {
 	leader := cmp.Or(c.main.TermRegion(), "LEADER")
 	p.Add(health.StrayRoles, health.Of(c.stray.describe(leader), "psql -h HOST -c 'COMMAND'   # HOST: the server of region "+leader))
-	p.Add(health.StrayRoles, health.Of(c.doubted.String(), "journalctl -u quorate --since -10min"))
-	p.Add(health.RolesNotApplied, health.Of(c.describeProblems(), "journalctl -u quorate --since -10min"))
+	p.Add(health.StrayRoles, health.Of(c.doubted.String(), showRecentLog))
+	p.Add(health.RolesNotApplied, health.Of(c.describeProblems(), showRecentLog))
 }
 
 // NotApplied names one of the leader's roles and settings that this region could not apply; empty if there is none.

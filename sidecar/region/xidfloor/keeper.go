@@ -13,6 +13,7 @@ import (
 
 	"quorate/replication/pgsession"
 	"quorate/replication/xid"
+	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/status/fanout"
 	"quorate/tick"
 )
@@ -344,7 +345,7 @@ func (k *Keeper) Problem() (text, fix string) {
 	case paused:
 		return text + ", paused because " + old.Error(), "vacuumdb --all --freeze   # and end old transactions and unused replication slots"
 	case k.last.err != nil:
-		return text + ": " + k.last.err.Error(), "journalctl -u quorate -n 50"
+		return text + ": " + k.last.err.Error(), fixes.ShowLog.Text()
 	case k.last.rate > 0:
 		text += fmt.Sprintf(", about %v", time.Duration(float64(k.last.left)/k.last.rate+1)*time.Second)
 	}

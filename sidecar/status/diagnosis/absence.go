@@ -5,13 +5,14 @@ import (
 	"strings"
 	"time"
 
+	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/health"
 	"quorate/sidecar/status/outage"
 )
 
 // CheckNetwork is the fix for a region that is cut off.
-const CheckNetwork = health.ShowLog + " # then check the network and the firewalls between this region's listen.peer and the other regions"
+const CheckNetwork = string(fixes.CheckNetwork)
 
 // SaysCutOff reports whether the status that a region gives of itself fits a cut network. The region is cut off if
 // another one does not reach it either. A region that is starting, or has left the cluster, knows no leader for that reason.

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
 	"quorate/sidecar/status/machine"
 )
@@ -20,7 +21,7 @@ const clocksApart = time.Second
 func Compare(reports []*diagnosispb.Report) []*diagnosispb.Finding {
 	reports = slices.DeleteFunc(slices.Clone(reports), func(r *diagnosispb.Report) bool { return !r.GetExamined() })
 	var found []*diagnosispb.Finding
-	found = append(found, mixed(reports, checkVersion, "the sidecar", upgradeSidecar, func(r *diagnosispb.Report) string {
+	found = append(found, mixed(reports, checkVersion, "the sidecar", fixes.UpgradeSidecar.Text(), func(r *diagnosispb.Report) string {
 		return fmt.Sprintf("version %s (%s)", r.GetVersion(), r.GetCommit())
 	})...)
 	found = append(found, mixed(reports, "log_level", "the database", "paxosctl status --watch", func(r *diagnosispb.Report) string {
@@ -60,14 +61,14 @@ func servers(reports []*diagnosispb.Report) []*diagnosispb.Finding {
 		}
 		return "PostgreSQL " + version
 	}
-	found := mixed(reports, check, what, `apt install postgresql-MAJOR # then see "Upgrade PostgreSQL to a major version" in docs/guides/maintenance.md`, func(r *diagnosispb.Report) string {
+	found := mixed(reports, check, what, fixes.UpgradeServerMajor.Text(), func(r *diagnosispb.Report) string {
 		major, _, _ := strings.Cut(r.GetPostgres(), ".")
 		return named(major)
 	})
 	if len(found) > 0 {
 		return found
 	}
-	return mixed(reports, check, what, "apt install --only-upgrade 'postgresql-*' && systemctl restart postgresql", func(r *diagnosispb.Report) string {
+	return mixed(reports, check, what, fixes.UpgradeServerMinor.Text(), func(r *diagnosispb.Report) string {
 		return named(r.GetPostgres())
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/health"
 )
@@ -97,7 +98,7 @@ func withoutLeader(v admin.ClusterStatus) admin.Condition {
 	failure := func(code, next, format string, args ...any) admin.Condition {
 		return admin.Condition{Code: code, Severity: SeverityError, Summary: fmt.Sprintf(format, args...), Next: next}
 	}
-	const uninstall = "systemctl disable --now quorate && sudo -u postgres quorate uninstall --config /etc/quorate/region.yaml"
+	uninstall := fixes.Uninstall.Text()
 	voting := func(r admin.RegionStatus) bool { return r.Kind == config.KindVoter || r.Kind == config.KindWitness }
 	up, needed := where(v, func(r admin.RegionStatus) bool { return r.Reachable && voting(r) && r.Standing == "" }), max(v.Phase1, v.Phase2)
 	if v.Voters > 0 && len(up) >= needed {

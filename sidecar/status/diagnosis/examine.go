@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
 	"quorate/sidecar/status/health"
 	"quorate/sidecar/status/outage"
@@ -65,9 +66,7 @@ const (
 )
 
 // ShowSidecar is the fix for a sidecar that does not answer.
-const ShowSidecar = "systemctl status quorate; journalctl -u quorate -n 50; systemctl start quorate"
-
-const upgradeSidecar = "apt install ./quorate_VERSION_amd64.deb && systemctl restart quorate"
+const ShowSidecar = string(fixes.ReviveSidecar)
 
 // Region asks the sidecar of a region to examine itself, for at most within.
 func Region(ctx context.Context, name string, conn grpc.ClientConnInterface, within time.Duration) *diagnosispb.Report {
@@ -99,18 +98,18 @@ func Unexamined(region string, err error) *diagnosispb.Report {
 	switch s := status.Convert(err); s.Code() {
 	case codes.OK:
 	case codes.Unimplemented:
-		f = &diagnosispb.Finding{Severity: SeverityWarning, Region: region, Check: checkVersion, Fix: upgradeSidecar,
+		f = &diagnosispb.Finding{Severity: SeverityWarning, Region: region, Check: checkVersion, Fix: fixes.UpgradeSidecar.Text(),
 			Problem: "the region was not examined: its sidecar runs a version that cannot do that, or has not joined the cluster yet"}
 	case codes.PermissionDenied:
-		f.Problem, f.Fix = "the region refuses to answer: "+s.Message(), "paxosctl cert show /etc/quorate/*.crt"
+		f.Problem, f.Fix = "the region refuses to answer: "+s.Message(), fixes.ShowCertificates.Text()
 	default:
 		f.Problem += ": " + outage.Reason(err)
 		if outage.IsSilence(err) {
 			f.Problem += "; it is " + outage.StoppedOrCut
 		} else if outage.IsDistrust(err) {
-			f.Fix = "sha256sum /etc/quorate/ca.crt; paxosctl cert show /etc/quorate/*.crt"
+			f.Fix = fixes.ShowAuthority.Text() + "; " + fixes.ShowCertificates.Text()
 			if strings.Contains(s.Message(), "has expired") {
-				f.Fix = fmt.Sprintf("paxosctl cert renew --ca-dir ca %s/%[1]s.crt", region)
+				f.Fix = fixes.RenewCertificate.Text(region)
 			}
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
 )
 
@@ -17,7 +18,7 @@ func settings(reports []*diagnosispb.Report) (found []*diagnosispb.Finding) {
 		maps.Copy(all, r.GetSettings())
 	}
 	for _, key := range slices.Sorted(maps.Keys(all)) {
-		fix := fmt.Sprintf("sudoedit /etc/quorate/region.yaml && systemctl restart quorate # give %s the same value in every region", key)
+		fix := fmt.Sprintf("%s && %s # give %s the same value in every region", fixes.CorrectConfig.Text(), fixes.RestartSidecar.Text(), key)
 		found = append(found, mixed(reports, "settings", "region.yaml", fix, func(r *diagnosispb.Report) string {
 			value, reported := r.GetSettings()[key]
 			if !reported {

@@ -3,6 +3,8 @@ package health
 import (
 	"slices"
 	"strings"
+
+	"quorate/sidecar/host/fixes"
 )
 
 // Commands that show more, where no command fixes a problem.
@@ -10,8 +12,8 @@ const (
 	// ShowStatus is for a problem whose cause lies in another region. paxosctl doctor points to that region's findings instead.
 	ShowStatus   = "paxosctl status"
 	FollowStatus = "paxosctl status --watch"
-	CheckServer  = "sudo -u postgres quorate check --config /etc/quorate/region.yaml"
-	ShowLog      = "journalctl -u quorate -n 50"
+	CheckServer  = string(fixes.CheckServer)
+	ShowLog      = string(fixes.ShowLog)
 )
 
 // Problem is a finding in words, and the command or SQL that fixes it or shows more. One

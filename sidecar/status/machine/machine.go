@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/status/health"
 )
 
@@ -43,7 +44,7 @@ func Check(m Machine, c Cluster) (problems []health.Problem) {
 	}
 	if len(m.Authority) > 0 && len(c.Authorities) > 0 && !holds(c.Authorities, m.Authority) {
 		problems = append(problems, health.Of("the regions do not trust this CA, and would refuse the certificate of region "+m.Region,
-			"sha256sum /etc/quorate/ca.crt # give the directory that has this file as --ca-dir"))
+			fixes.ShowAuthority.Text()+" # give the directory that has this file as --ca-dir"))
 	}
 	if host, _, err := net.SplitHostPort(m.Address); err == nil && unspecified(host) {
 		problems = append(problems, health.Of(fmt.Sprintf("%s is no address at which other regions can reach region %s", m.Address, m.Region),
@@ -51,12 +52,12 @@ func Check(m Machine, c Cluster) (problems []health.Problem) {
 	}
 	if r := c.Record.Region(m.Region); r != nil && m.Kind != "" && (m.Kind == config.KindGateway) != r.Region().IsGateway() {
 		problems = append(problems, health.Of(fmt.Sprintf("region %s is a %s in its region.yaml, and a %s in the cluster record", m.Region, m.Kind, r.Kind),
-			"sudoedit /etc/quorate/region.yaml # correct its kind; or remove the region, and add it again with another --kind"))
+			fixes.EditConfig.Text("correct its kind; or remove the region, and add it again with another --kind")))
 	}
 	if r := c.Record.Region(m.Region); r != nil && r.Invitation != nil && m.Replica != 0 && m.Replica < r.Invitation.FirstReplica {
 		problems = append(problems, health.Of(
 			fmt.Sprintf("data_dir %s is that of an earlier replica of region %s, and the cluster waits for a new one: if this machine is to be the region, move data_dir and the log away", m.DataDir, m.Region),
-			fmt.Sprintf("systemctl stop quorate; mv %s %[1]s.old", m.DataDir)))
+			fixes.MoveDataDir.Text(m.DataDir)))
 	}
 	return problems
 }

@@ -7,10 +7,12 @@ import (
 	"syscall"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/sidecar/host/fixes"
 )
 
 // StartServer is the fix for a PostgreSQL server that is not running. A wrong port looks the same to the sidecar.
-const StartServer = "systemctl status postgresql; systemctl start postgresql # if it runs: correct the port in postgres.dsn in /etc/quorate/region.yaml"
+const StartServer = string(fixes.ReviveServer)
 
 // ServerDown says that the PostgreSQL server of a region is not running. It returns "" unless err shows that.
 // votes says whether the region's sidecar has a vote meanwhile.

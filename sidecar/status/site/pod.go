@@ -3,7 +3,11 @@ package site
 import (
 	"cmp"
 	"regexp"
+	"slices"
 	"strings"
+	"unicode"
+
+	"quorate/sidecar/host/fixes"
 )
 
 const (
@@ -21,68 +25,103 @@ var (
 // PodOf returns the name that the Helm chart gives to the pod of a member.
 func PodOf(member string) string { return "quorate" + cmp.Or(gatewaySuffix.FindString(member), "-0") }
 
-// Commands for a pod. A pod's files and programs change only with the chart's values.
-const (
-	upgradeRelease = "helm upgrade quorate CHART -f VALUES --set region=REGION"
-	inSidecar      = "kubectl exec {pod} -c quorate -- "
-	inServer       = "kubectl exec {pod} -c postgres -- "
-	sidecarLog     = "kubectl logs {pod} -c quorate"
-	serverLog      = "kubectl logs {pod} -c postgres"
-	describePod    = "kubectl describe pod {pod}"
-)
+// upgradeRelease is the only way to change the files and programs of a pod.
+const upgradeRelease = "helm upgrade quorate CHART -f VALUES --set region=REGION"
 
-type podCommand struct {
-	usual *regexp.Regexp
-	inPod string // a template, as for Regexp.Expand
-}
+// clusterCommands are the commands of paxosctl that ask a cluster, and so must run beside a sidecar.
+var clusterCommands = []string{"backup", "cluster", "doctor", "history", "leader", "log", "member", "recover", "replay", "shard", "slot", "status", "trace", "verify"}
 
-func inPod(usual, template string) podCommand { return podCommand{regexp.MustCompile(usual), template} }
+// inPod prints a fix for this site's pod. The commands name no namespace: as on a machine, the operator goes to the region first.
+func (s Site) inPod(f fixes.Fix) string {
+	var (
+		inSidecar  = "kubectl exec " + s.Pod + " -c quorate -- "
+		inServer   = "kubectl exec " + s.Pod + " -c postgres -- "
+		sidecarLog = "kubectl logs " + s.Pod + " -c quorate"
+		serverLog  = "kubectl logs " + s.Pod + " -c postgres"
+		describe   = "kubectl describe pod " + s.Pod
+		restart    = "kubectl delete pod " + s.Pod
+	)
+	switch f.Kind {
+	case fixes.ShowLog:
+		return sidecarLog + " --tail 50"
+	case fixes.ShowRecentLog:
+		return sidecarLog + " --since " + f.Args[0] + "m"
+	case fixes.SearchLog:
+		return sidecarLog + " | grep -E '" + f.Args[0] + "' | tail -n 50"
+	case fixes.SearchServerLog:
+		return serverLog + " | grep '" + f.Args[0] + "'"
+	case fixes.ShowServerLoad:
+		return "kubectl top pod " + s.Pod + " --containers"
+	case fixes.CheckNetwork:
+		return sidecarLog + " --tail 50" + strings.TrimPrefix(f.String(), fixes.ShowLog.Text())
+	case fixes.CheckServer:
+		return inSidecar + "quorate check --config /etc/quorate/region.yaml"
+	case fixes.ShowAuthority:
+		return inSidecar + "sha256sum " + s.podCertificates() + "/ca.crt"
+	case fixes.ShowCertificates:
+		return inSidecar + "paxosctl cert show " + s.podCertificates() + "/tls.crt"
 
-// podCommands are applied in this order, so a whole fix comes before the commands that it consists of.
-var podCommands = []podCommand{
-	inPod(`apt install \./quorate_\S+ && systemctl restart quorate`, upgradeRelease+" # with a newer sidecar.image"),
-	inPod(`apt install --only-upgrade .*`, upgradeRelease+" # with the same postgres.image in all regions"),
-	inPod(`apt install postgresql-MAJOR .*`, upgradeRelease+` # see "A new major version of PostgreSQL" in docs/guides/kubernetes.md`),
-	inPod(`apt install postgresql-client-(\S+) # .*`, upgradeRelease+" # with a sidecar.image that is built on PostgreSQL ${1}"),
-	inPod(`sudo modprobe tcp_bbr .*`, "kubectl delete pod {pod} # after you have loaded the kernel module tcp_bbr on the nodes"),
-	inPod(`sed -i '/allow_plain/d' .*`, upgradeRelease+" # without tls.allowPlain"),
-	inPod(`echo '([^']*)' >>/etc/quorate/region\.yaml`, upgradeRelease+" # with config: {${1}}"),
-	inPod(`sudoedit /etc/quorate/region\.yaml # `, upgradeRelease+" # first, in the values: "),
-	inPod(`sudoedit /etc/quorate/region\.yaml`, upgradeRelease+" # after you have corrected the values"),
-	inPod(`correct postgres\.dsn in \S+, then run systemctl restart quorate`, serverLog+" --tail 50 # pg_hba.conf must trust the role postgres at 127.0.0.1"),
-	inPod(`systemctl disable --now quorate(?: && sudo .*| postgresql)`, "helm uninstall quorate"),
-	inPod(`systemctl stop quorate # .*`, "kubectl scale statefulset quorate --replicas=0 # in that region, before you upgrade it"),
-	inPod(`systemctl stop quorate; mv .*`, "kubectl delete pvc log-{pod} --wait=false; kubectl delete pod {pod} # this deletes data_dir and the log"),
-	inPod(`systemctl status postgresql; top`, "kubectl top pod {pod} --containers"),
-	inPod(`systemctl status postgresql; systemctl start postgresql.*`, describePod+"; "+serverLog+" --tail 50"),
-	inPod(`systemctl status quorate; journalctl -u quorate -n 50; systemctl start quorate`, describePod+"; "+sidecarLog+" --tail 50"),
-	inPod(`systemctl start (?:quorate|postgresql)\b`, describePod),
-	inPod(`systemctl reload postgresql`, inServer+`psql -d postgres -c "SELECT pg_reload_conf()"`),
-	inPod(`systemctl restart (?:quorate|postgresql)\b`, "kubectl delete pod {pod}"),
-	inPod(`journalctl -u quorate --grep ('[^']*') -n ([0-9]+)`, sidecarLog+" | grep -E ${1} | tail -n ${2}"),
-	inPod(`journalctl -u quorate --since -([0-9]+)min`, sidecarLog+" --since ${1}m"),
-	inPod(`journalctl -u quorate -n ([0-9]+)`, sidecarLog+" --tail ${1}"),
-	inPod(`grep -r ('[^']*') /var/log/postgresql`, serverLog+" | grep ${1}"),
-	inPod(`sudo install -d .* && sudo (touch )`, inSidecar+"${1}"),
-	inPod(`sudo -u postgres (quorate )`, inSidecar+"${1}"),
-	inPod(`^(psql -d )`, inServer+"${1}"),
-	inPod(`^less `, inSidecar+"cat "),
-	inPod(`^(df -h|paxosctl (?:backup|cluster|doctor|history|leader|log|member|recover|replay|shard|slot|status|trace|verify)\b)`, inSidecar+"${1}"),
-	inPod(`(sha256sum) /etc/quorate/(ca\.crt)`, inSidecar+"${1} {certificates}/${2}"),
-	inPod(`(paxosctl cert show) /etc/quorate/\*\.crt`, inSidecar+"${1} {certificates}/tls.crt"),
-}
+	case fixes.StartSidecar, fixes.StartServer:
+		return describe
+	case fixes.ReviveSidecar:
+		return describe + "; " + sidecarLog + " --tail 50"
+	case fixes.ReviveServer:
+		return describe + "; " + serverLog + " --tail 50"
+	case fixes.RestartSidecar, fixes.RestartServer:
+		return restart
+	case fixes.ReloadServer:
+		return inServer + `psql -d postgres -c "SELECT pg_reload_conf()"`
+	case fixes.StopForUpgrade:
+		return "kubectl scale statefulset quorate --replicas=0 # in that region, before you upgrade it"
+	case fixes.DisableRegion, fixes.Uninstall:
+		return "helm uninstall quorate"
 
-// rewriteForPod is Rewrite for a pod. The commands name no namespace: as on a machine, the operator goes to the region first.
-func (s Site) rewriteForPod(text string) string {
-	certificates := "/etc/quorate-tls"
-	if gatewaySuffix.MatchString(s.Pod) {
-		certificates += "/" + s.Pod
-	}
-	names := strings.NewReplacer("{pod}", literal(s.Pod), "{certificates}", literal(certificates))
-	for _, c := range podCommands {
-		if c.usual.MatchString(text) {
-			text = c.usual.ReplaceAllString(text, names.Replace(c.inPod))
+	case fixes.UpgradeSidecar:
+		return upgradeRelease + " # with a newer sidecar.image"
+	case fixes.UpgradeServerMinor:
+		return upgradeRelease + " # with the same postgres.image in all regions"
+	case fixes.UpgradeServerMajor:
+		return upgradeRelease + ` # see "A new major version of PostgreSQL" in docs/guides/kubernetes.md`
+	case fixes.InstallPrograms:
+		return upgradeRelease + " # with a sidecar.image that is built on PostgreSQL " + f.Args[0]
+	case fixes.LoadBBR:
+		return restart + " # after you have loaded the kernel module tcp_bbr on the nodes"
+
+	case fixes.CorrectConfig:
+		return upgradeRelease + " # after you have corrected the values"
+	case fixes.EditConfig:
+		return upgradeRelease + " # first, in the values: " + f.Args[0]
+	case fixes.AddSetting:
+		return upgradeRelease + " # with config: {" + f.Args[0] + "}"
+	case fixes.RefusePlain:
+		return upgradeRelease + " # without tls.allowPlain"
+	case fixes.CorrectDSN:
+		return serverLog + " --tail 50 # pg_hba.conf must trust the role postgres at 127.0.0.1"
+	case fixes.MoveDataDir:
+		return "kubectl delete pvc log-" + s.Pod + " --wait=false; " + restart + " # this deletes data_dir and the log"
+	case fixes.PermitCreation:
+		return inSidecar + "touch " + f.Args[1]
+
+	case fixes.RunPsql:
+		if f.Args[0] == "-d" {
+			return inServer + f.String()
 		}
+	case fixes.RunPaxosctl:
+		if slices.Contains(clusterCommands, strings.TrimRightFunc(f.Args[0], unicode.IsPunct)) {
+			return inSidecar + f.String()
+		}
+	case fixes.ShowFile:
+		return inSidecar + "cat " + f.Args[0]
+	case fixes.ShowDisks:
+		return inSidecar + f.String()
 	}
-	return text
+	return f.String()
+}
+
+// podCertificates is the directory in which the chart mounts the certificates of this site's pod.
+func (s Site) podCertificates() string {
+	if gatewaySuffix.MatchString(s.Pod) {
+		return "/etc/quorate-tls/" + s.Pod
+	}
+	return "/etc/quorate-tls"
 }

@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"quorate/sidecar/host/fixes"
 )
 
 func TestFixesInAPod(t *testing.T) {
@@ -27,6 +29,29 @@ func TestFixesInAPod(t *testing.T) {
 		at := Site{Pod: PodOf(tc.member)}
 		if got := at.Rewrite(tc.usual); got != tc.want || at.Rewrite(got) != got {
 			t.Errorf("got  %s\nwant %s\nthen %s", got, tc.want, at.Rewrite(got))
+		}
+	}
+}
+
+// The file has a text of each kind as sidecars send it, and below that the command for a pod. A text that a release
+// has sent stays in the file for as long as regions of that release may be in a cluster.
+func TestEveryKindInAPod(t *testing.T) {
+	file, err := os.ReadFile("testdata/fixes.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	at, seen := Site{Pod: "quorate-0"}, map[fixes.Kind]bool{}
+	for pair := range strings.SplitSeq(strings.TrimSpace(string(file)), "\n\n") {
+		sent, want, _ := strings.Cut(pair, "\n")
+		f, _, _ := fixes.Leading(sent)
+		seen[f.Kind] = true
+		if got := at.Rewrite(sent); got != want || at.Rewrite(got) != got {
+			t.Errorf("got  %s\nwant %s\nthen %s", got, want, at.Rewrite(got))
+		}
+	}
+	for _, k := range fixes.All() {
+		if !seen[k] {
+			t.Errorf("testdata/fixes.txt has no text of the kind %q", k)
 		}
 	}
 }
@@ -54,7 +79,7 @@ func TestNoFixNeedsAMachine(t *testing.T) {
 			if text, _ := strconv.Unquote(quoted); kind == token.STRING && ofMachine.MatchString(text) {
 				found++
 				if got := at.Rewrite(text); ofMachine.MatchString(got) || at.Rewrite(got) != got {
-					t.Errorf("%s: in a pod, %q becomes %q: add it to podCommands", file, text, got)
+					t.Errorf("%s: in a pod, %q becomes %q: give it a kind in package fixes, and a case in inPod", file, text, got)
 				}
 			}
 		}

@@ -4,6 +4,8 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+
+	"quorate/sidecar/host/fixes"
 )
 
 var (
@@ -23,7 +25,7 @@ var (
 // that program, which knows how the operator reaches the cluster.
 func (s Site) Rewrite(text string) string {
 	if s.Pod != "" {
-		return s.rewriteForPod(text)
+		return fixes.Replace(text, s.inPod)
 	}
 	if s.Instance == "" {
 		return text
