@@ -1,6 +1,6 @@
 # Every target runs from a clean checkout; tools are pinned in go.mod (go tool).
 .DEFAULT_GOAL := build
-.PHONY: help recovery setup build install package image test-package test-machines test-chart test-kubernetes test-alerts demo demo-down cost bench bench-failover bench-consensus bench-replay bench-jobs bench-backup bench-gateway bench-member bench-tpcc bench-slots bench-tail report versions test-unit test-changed test test-long test-generated test-release test-versions test-clients test-pools test-applications lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
+.PHONY: help recovery setup build install package image test-package test-machines test-chart test-kubernetes test-alerts demo demo-down cost bench bench-failover bench-consensus bench-replay bench-schema bench-jobs bench-backup bench-gateway bench-member bench-tpcc bench-slots bench-tail report versions test-unit test-changed test test-long test-generated test-release test-versions test-clients test-pools test-applications lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
 
 help: ## list the targets
 	@awk -F ':.* ## ' '/^[a-z-]+:.* ## / { printf "%-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -89,6 +89,10 @@ bench-replay: setup build ## replay beside native logical replication; migration
 	go run ./test/bench -only '^(replay|migration)$$'
 	deploy/setup.sh iproute2
 	go run ./test/bench -only '^catchup$$'
+
+# Migrations, pg_restore, new databases, roles, temporary tables and REFRESH; SHORT=1: within four minutes. Some of them: BENCH='-cases role'.
+bench-schema: setup build ## schema changes and new databases beside a primary with two standbys
+	go run ./test/bench -only '^schema$$' $(BENCH)
 
 # Bulk statements with 6 million rows, without and with delays between the regions; 100 GB of disk. SHORT=1: 150 000 rows, without delays.
 bench-jobs: setup build ## what bulk statements cost other commits, beside a physical standby

@@ -42,6 +42,7 @@ type plan struct {
 	fenceScale        int
 	shardScale        int
 	memoryScale       int
+	schemaRounds      int
 	probeFlushes      int
 	probeRoundTrips   int
 	scalingClients    []int
@@ -56,7 +57,7 @@ type plan struct {
 func planOf(short bool) plan {
 	if short {
 		return plan{short: true, latencyRounds: 2, latencySeconds: 2, loadRounds: 1, loadSeconds: 5, scaleTPCB: 1,
-			kills: 3, manyDatabases: 8, transfers: 8, availabilityLasts: 15 * time.Second, repairMegabytes: []int{100}, repairRounds: 1, seedScale: 13, seedRounds: 1, fenceScale: 5, shardScale: 4, memoryScale: 20,
+			kills: 3, manyDatabases: 8, transfers: 8, availabilityLasts: 15 * time.Second, repairMegabytes: []int{100}, repairRounds: 1, seedScale: 13, seedRounds: 1, fenceScale: 5, shardScale: 4, memoryScale: 20, schemaRounds: 3,
 			probeFlushes: 100, probeRoundTrips: 20, scalingClients: []int{1, 8, 64}, backlogTransactions: 80_000, backlogRows: 500_000, backlogRounds: 1, migrationRows: 300_000, jobRows: 150_000,
 			latencyTurns: schedule{time.Second / 2, time.Second, 3}, loadTurns: schedule{time.Second, time.Second, 4},
 			hotTurns: schedule{hotWarmUp, 1500 * time.Millisecond, 2}, earlyTurns: schedule{time.Second / 2, time.Second, 1}, pacedTurns: schedule{time.Second, 5 * time.Second, 1},
@@ -64,7 +65,7 @@ func planOf(short bool) plan {
 			trafficTurns: schedule{time.Second / 2, 3 * time.Second, 1}, fenceTurns: schedule{time.Second / 2, 50 * time.Millisecond, 60}}
 	}
 	return plan{latencyRounds: 4, latencySeconds: 15, loadRounds: 4, loadSeconds: 10, scaleTPCB: 10, clientsTPCB: []int{1, 8, 32, 64},
-		kills: 10, manyDatabases: 16, transfers: 20, availabilityLasts: 15 * time.Second, repairMegabytes: []int{200, 2000}, repairRounds: 3, seedScale: 67, seedRounds: 3, fenceScale: 20, shardScale: 10, memoryScale: 100,
+		kills: 10, manyDatabases: 16, transfers: 20, availabilityLasts: 15 * time.Second, repairMegabytes: []int{200, 2000}, repairRounds: 3, seedScale: 67, seedRounds: 3, fenceScale: 20, shardScale: 10, memoryScale: 100, schemaRounds: 9,
 		probeFlushes: 300, probeRoundTrips: 100, scalingClients: []int{1, 8, 32, 64}, backlogTransactions: 200_000, backlogRows: 1_000_000, backlogRounds: 3, migrationRows: 5_000_000, jobRows: 6_000_000,
 		latencyTurns: schedule{time.Second, 3 * time.Second, 16}, loadTurns: schedule{3 * time.Second, 2 * time.Second, 14},
 		hotTurns: schedule{hotWarmUp, 4 * time.Second, 6}, earlyTurns: schedule{time.Second, 3 * time.Second, 6}, pacedTurns: schedule{time.Second, 30 * time.Second, 3},
@@ -121,11 +122,12 @@ func run(ctx context.Context) (err error) {
 	if short {
 		usual = "^(local|wan|besideshard)$"
 	}
-	only := flag.String("only", usual, "run the parts whose name matches; also cores, flexible, seed, fence, ddl, distant, logical, least, shards, manyshards, manyclients, memory, memorycap, traffic, hot, tpcc, bulk, large, sequences, restore, tls, replay, catchup, orm, slowdisk, burst, sizing, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, idlesessions, manytables, databases, neighbours, near, network, tail, flush, transfer, availability, repair, backup, against, againstreplay")
+	only := flag.String("only", usual, "run the parts whose name matches; also cores, flexible, seed, fence, ddl, distant, logical, least, shards, manyshards, manyclients, memory, memorycap, traffic, hot, tpcc, bulk, large, sequences, restore, schema, tls, replay, catchup, orm, slowdisk, burst, sizing, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, idlesessions, manytables, databases, neighbours, near, network, tail, flush, transfer, availability, repair, backup, against, againstreplay")
 	kills := flag.Int("kills", 0, "how often the leader is killed; 0: as planned")
 	databases := flag.Int("databases", 0, "how many databases the cluster of part databases has; 0: as planned")
 	jobRows := flag.Int("job-rows", 0, "how many rows the bulk statements of part jobs write; 0: as planned")
-	rounds := flag.Int("rounds", 0, "how many turns each contender takes in parts tail, flush and besideshard; 0: as planned")
+	rounds := flag.Int("rounds", 0, "how many turns each contender takes in parts tail, flush, besideshard and schema; 0: as planned")
+	cases := flag.String("cases", "", "part schema: run the cases whose name matches")
 	turnSeconds := flag.Int("turn-seconds", 0, "how long such a turn lasts; 0: as planned")
 	bin := flag.String("bin", "bin", "directory of quorate and paxosctl")
 	verbose := flag.Bool("v", false, "tell what the sandbox does")
@@ -148,7 +150,7 @@ func run(ctx context.Context) (err error) {
 		b.jobRows = *jobRows
 	}
 	if *rounds > 0 {
-		b.pacedTurns.rounds, b.shardTurns.rounds = *rounds, *rounds
+		b.pacedTurns.rounds, b.shardTurns.rounds, b.schemaRounds = *rounds, *rounds, *rounds
 	}
 	if *turnSeconds > 0 {
 		b.pacedTurns.turn = time.Duration(*turnSeconds) * time.Second
@@ -156,6 +158,10 @@ func run(ctx context.Context) (err error) {
 	}
 	if b.only, err = regexp.Compile(*only); err != nil {
 		return fmt.Errorf("-only: %w", err)
+	}
+	chosenCases, err := regexp.Compile(*cases)
+	if err != nil {
+		return fmt.Errorf("-cases: %w", err)
 	}
 	if b.only.MatchString("network") || b.only.MatchString("tail") || b.only.MatchString("catchup") {
 		if err := packets.Isolate(); err != nil {
@@ -217,6 +223,7 @@ func run(ctx context.Context) (err error) {
 		{"fence", b.fence},
 		{"ddl", b.ddl},
 		{"restore", b.restoreSchema},
+		{"schema", func(ctx context.Context) error { return b.schema(ctx, chosenCases) }},
 		{"sequences", b.sequences},
 		{"tls", b.tls},
 		{"replay", b.replay},
