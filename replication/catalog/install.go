@@ -117,6 +117,10 @@ var objectFiles = []string{
 	"event_triggers",
 }
 
+// completingFiles are those that Install runs again after Prepare: their statements depend on the log level or on the
+// roles that were loaded meanwhile, or Prepare has undone them.
+var completingFiles = []string{"level", "builtins", "topics", "event_triggers"}
+
 // Schema contains everything except the trigger functions, which are in FenceSchema.
 // Capture leaves both out of entries.
 const (
@@ -355,6 +359,9 @@ var ownNames = strings.NewReplacer("/* ownname.Origin */", ownname.Origin, "/* o
 var globalsQueries = strings.NewReplacer("/* globals.Query */", globals.Query, "/* globals.FurtherOIDs */", globals.FurtherOIDs)
 
 // replaceObjects upgrades functions, views and event triggers to this binary's version.
+//
+// A database that has this version's objects and no identity is as Prepare has left it, unless a dump or pg_upgrade has
+// carried it since. Those lose the function in pg_catalog, and more.
 func replaceObjects(ctx context.Context, tx pgx.Tx) error {
 	digest := sha256.New()
 	texts := make([]string, len(objectFiles))
@@ -371,15 +378,18 @@ func replaceObjects(ctx context.Context, tx pgx.Tx) error {
 	var have string
 	var listening int // pg_upgrade omits event triggers that are members of an extension
 	var demoted bool  // views that read pg_authid belong to a role that is no superuser any more
+	var prepared bool
 	err := tx.QueryRow(ctx, `SELECT coalesce((SELECT objects FROM quorate.version ORDER BY version DESC LIMIT 1), ''),
 		(SELECT count(*) FROM pg_event_trigger WHERE evtname ~ '^[!~]quorate' AND evtenabled = 'A'),
-		EXISTS (SELECT FROM pg_class c JOIN pg_roles r ON r.oid = c.relowner WHERE c.oid = to_regclass('quorate.standing') AND NOT r.rolsuper)`).Scan(&have, &listening, &demoted)
+		EXISTS (SELECT FROM pg_class c JOIN pg_roles r ON r.oid = c.relowner WHERE c.oid = to_regclass('quorate.standing') AND NOT r.rolsuper),
+		NOT EXISTS (SELECT FROM quorate.identity) AND to_regprocedure('pg_catalog.quorate_number_types()') IS NOT NULL`).Scan(&have, &listening, &demoted, &prepared)
 	if err != nil {
 		return fmt.Errorf("read which functions are installed: %w", err)
 	}
 	if have == want && listening == len(eventTriggers) && !demoted {
 		return nil
 	}
+	onlyComplete := prepared && have == want && !demoted
 	if err := dropEventTriggers(ctx, tx); err != nil {
 		return err
 	}
@@ -387,6 +397,9 @@ func replaceObjects(ctx context.Context, tx pgx.Tx) error {
 		return err
 	}
 	for i, text := range texts {
+		if onlyComplete && !slices.Contains(completingFiles, objectFiles[i]) {
+			continue
+		}
 		if _, err := tx.Exec(ctx, text); err != nil {
 			return fmt.Errorf("install objects/%s.sql of schema %s: %w", objectFiles[i], Schema, err)
 		}

@@ -79,10 +79,14 @@ BEGIN
     END IF;
 END $$;
 
--- hide_new_objects also gives new objects their privileges, and new tables their guard. That takes ten times as long.
+-- hide_new_objects also gives new objects their privileges, and new tables their guard. That takes ten times as long,
+-- so the first installation does it only once, for all its objects, when it ends with hide_from_dumps.
 CREATE OR REPLACE FUNCTION quorate.hide_new_objects() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+    IF NOT EXISTS (SELECT FROM quorate.anchor) AND NOT EXISTS (SELECT FROM quorate.identity i WHERE i.incarnation <> 0) THEN
+        RETURN;
+    END IF;
     PERFORM quorate.hide_shown_objects();
     PERFORM quorate.guard_tables(), quorate.set_privileges(), quorate.hide_privileges();
 END $$;
