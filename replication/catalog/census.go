@@ -247,7 +247,17 @@ func UseOf(ctx context.Context, conn *pgx.Conn, database, process uint32) (u Use
 }
 
 // EndClients terminates the sessions of clients in a database that stays open, and returns when there is none.
+//
+// While a database is created, each confirmation calls it. Usually there is no client, and a prepared statement finds that
+// out. The statement that terminates sessions is planned anew each time, which takes far longer.
 func EndClients(ctx context.Context, conn *pgx.Conn, database string) error {
+	var some bool
+	if err := conn.QueryRow(ctx, "SELECT EXISTS ("+candidates+everyClient+")", database).Scan(&some); err != nil {
+		return fmt.Errorf("look for client sessions: %w", err)
+	}
+	if !some {
+		return nil
+	}
 	if _, err := endSessions(ctx, conn, pgsession.ForDatabaseCommand, database, everyClient); err != nil {
 		return fmt.Errorf("terminate the client sessions: %w", err)
 	}
