@@ -51,7 +51,7 @@ func ApplyFurtherGlobals(ctx context.Context, conn globals.Conn, content []byte)
 	if err != nil {
 		return globals.Outcome{}, err
 	}
-	var known globals.Known
+	known := globals.Known{Installed: true}
 	var given []givenHere
 	err = conn.QueryRow(ctx, `SELECT ARRAY(SELECT e.evtname::text FROM pg_catalog.pg_event_trigger e WHERE e.evtname !~ '^[!~]quorate'),
 		(SELECT coalesce(jsonb_agg(g), '[]') FROM quorate.given_here() g)`).Scan(&known.EventTriggers, &given)

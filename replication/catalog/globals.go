@@ -103,7 +103,7 @@ func ApplyGlobals(ctx context.Context, conn globals.Conn, want globals.State, be
 	if err != nil {
 		return AppliedGlobals{}, globals.Outcome{}, err
 	}
-	known := globals.Known{PutAside: created, Changed: changed}
+	known := globals.Known{PutAside: created, Changed: changed, Installed: true}
 	if !created {
 		return applyGlobals(ctx, conn, want, before, known, spared)
 	}

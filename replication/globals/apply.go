@@ -26,6 +26,8 @@ type Known struct {
 	Changed []string
 	// Topics are the values that the server is to get. They need a database with Quorate, and Changed must be nil.
 	Topics Topics
+	// Installed says that the database has this version of Quorate's functions.
+	Installed bool
 
 	Bootstrap     string   // the bootstrap superuser; read from the server
 	Login         string   // the role that logged in, if it is no superuser itself; read from the server
@@ -144,20 +146,25 @@ func begin(ctx context.Context, conn Conn, known *Known) (_ *application, here s
 	if _, err := conn.Exec(ctx, quiet); err != nil {
 		return nil, "", fmt.Errorf("apply roles and settings: %w", err)
 	}
-	err = conn.QueryRow(ctx, `SELECT current_database(), (SELECT rolname FROM pg_catalog.pg_roles WHERE oid = 10),
-		ARRAY(SELECT rolname::text FROM pg_catalog.pg_roles WHERE rolname LIKE 'pg\_%'), current_setting('server_version_num')::int >= 160000,
-		coalesce((SELECT rolname FROM pg_catalog.pg_roles WHERE rolname = session_user AND NOT rolsuper), '')`).
+	err = conn.QueryRow(ctx, `SELECT current_database(), (SELECT rolname FROM pg_catalog.pg_authid WHERE oid = 10),
+		ARRAY(SELECT rolname::text FROM pg_catalog.pg_authid WHERE rolname LIKE 'pg\_%'), current_setting('server_version_num')::int >= 160000,
+		coalesce((SELECT rolname FROM pg_catalog.pg_authid WHERE rolname = session_user AND NOT rolsuper), '')`).
 		Scan(&here, &known.Bootstrap, &known.Predefined, &known.GrantorsCount, &known.Login)
 	if err != nil {
 		return nil, "", fmt.Errorf("apply roles and settings: %w", err)
 	}
-	return &application{ctx: ctx, conn: conn, done: map[string]bool{}, failed: map[string]string{}, withTopics: len(known.Topics) > 0}, here, nil
+	a := &application{ctx: ctx, conn: conn, query: Query, done: map[string]bool{}, failed: map[string]string{}, withTopics: len(known.Topics) > 0}
+	if known.Installed {
+		a.query = installedQuery
+	}
+	return a, here, nil
 }
 
 // application runs steps, each isolated so that its failure does not affect the others.
 type application struct {
 	ctx    context.Context
 	conn   Conn
+	query  string            // reads the server's State
 	done   map[string]bool   // by the step's name
 	failed map[string]string // reason, by the step's name
 	aside  map[string]string // dropped roles whose names others took over: what they are called until they are dropped here

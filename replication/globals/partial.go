@@ -78,7 +78,7 @@ func (s State) mentioned() []string {
 
 // read returns the State of the server, as far as it is compared.
 func (a *application) read() (State, error) {
-	have, err := read(a.ctx, a.conn, a.only)
+	have, err := read(a.ctx, a.conn, a.query, a.only)
 	if err == nil && a.withTopics {
 		have.ownTopics, err = readTopics(a.ctx, a.conn)
 	}

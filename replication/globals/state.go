@@ -16,6 +16,9 @@ import (
 //go:embed state.sql
 var Query string
 
+// installedQuery is Query in a database with Quorate, where a session plans it once.
+const installedQuery = "SELECT quorate.read_globals($1::pg_catalog.text[])"
+
 // State describes those objects of a server and a database whose changes fire no event
 // trigger.
 type State struct {
@@ -155,11 +158,11 @@ type Conn interface {
 }
 
 // Read returns the State as seen by the snapshot of conn's transaction.
-func Read(ctx context.Context, conn Conn) (State, error) { return read(ctx, conn, nil) }
+func Read(ctx context.Context, conn Conn) (State, error) { return read(ctx, conn, Query, nil) }
 
-func read(ctx context.Context, conn Conn, only []string) (State, error) {
+func read(ctx context.Context, conn Conn, query string, only []string) (State, error) {
 	var content []byte
-	if err := conn.QueryRow(ctx, Query, only).Scan(&content); err != nil {
+	if err := conn.QueryRow(ctx, query, only).Scan(&content); err != nil {
 		return State{}, fmt.Errorf("read roles and settings: %w", err)
 	}
 	return Decode(content)

@@ -3,16 +3,27 @@
 -- command, and by the leader's sidecar before it confirms a commit that wrote these catalogs.
 -- If it changed, it is sent, in the transaction that compared it. Of many roles only some are: see role_changes.sql.
 
--- globals_of is the query of package globals.
+-- read_globals is the query of package globals. Planning it takes longer than running it, and PL/pgSQL keeps the plan
+-- where no DEALLOCATE or PREPARE can reach it.
+CREATE OR REPLACE FUNCTION quorate.read_globals(text[]) RETURNS jsonb
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan AS $state$
+BEGIN
+    RETURN (
+/* globals.Query */
+    );
+END $state$;
+
+-- globals_of is the state that a leader sends.
 -- It leaves out the roles that the cluster has dropped, and that this server could only put aside.
 CREATE OR REPLACE FUNCTION quorate.globals_of(text[]) RETURNS jsonb
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off AS $state$
-SELECT quorate.with_topics(s.state)
-    || CASE WHEN EXISTS (SELECT FROM pg_authid a WHERE a.rolname ~ '^quorate_dropped_[0-9]+$')
-            THEN jsonb_build_object('roles', jsonb_path_query_array(s.state, '$.roles[*] ? (!(@.name like_regex "^quorate_dropped_[0-9]+$"))')) ELSE '{}' END FROM (
-/* globals.Query */
-OFFSET 0) s (state)
-$state$;
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_generic_plan AS $state$
+BEGIN
+    RETURN (
+        SELECT quorate.with_topics(s.state)
+            || CASE WHEN EXISTS (SELECT FROM pg_authid a WHERE a.rolname ~ '^quorate_dropped_[0-9]+$')
+                    THEN jsonb_build_object('roles', jsonb_path_query_array(s.state, '$.roles[*] ? (!(@.name like_regex "^quorate_dropped_[0-9]+$"))')) ELSE '{}' END
+          FROM quorate.read_globals($1) s (state));
+END $state$;
 
 CREATE OR REPLACE FUNCTION quorate.globals_state() RETURNS jsonb
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS
@@ -55,9 +66,10 @@ CREATE OR REPLACE VIEW quorate.sent_ahead AS SELECT x::xid8 AS xid FROM quorate.
 -- sent_names returns the names of roles by their oids as the newest state in the log
 -- has them: what they are called in other regions.
 CREATE OR REPLACE FUNCTION quorate.sent_names() RETURNS jsonb
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT coalesce((SELECT s.roles FROM quorate.sent_by_clients s ORDER BY s.xid DESC LIMIT 1), quorate.recorded_roles())
-$$;
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN coalesce((SELECT s.roles FROM quorate.sent_by_clients s ORDER BY s.xid DESC LIMIT 1), quorate.recorded_roles());
+END $$;
 
 -- reassigned lists the roles whose recorded object has another owner, as REASSIGN OWNED leaves it,
 -- each with that owner and the objects that it has received. The role may have been dropped since,
@@ -480,9 +492,10 @@ END $$;
 
 -- role_names returns the names of roles by their oids.
 CREATE OR REPLACE FUNCTION quorate.role_names(among text[] DEFAULT NULL) RETURNS jsonb
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT coalesce(jsonb_object_agg(a.oid, a.rolname), '{}') FROM pg_authid a WHERE a.oid >= 16384 AND (among IS NULL OR a.rolname::text IN (SELECT unnest(among)))
-$$;
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
+BEGIN
+    RETURN (SELECT coalesce(jsonb_object_agg(a.oid, a.rolname), '{}') FROM pg_authid a WHERE a.oid >= 16384 AND (among IS NULL OR a.rolname::text IN (SELECT unnest(among))));
+END $$;
 
 -- keep_globals_of records the current state as the one that was last applied, or without arguments as the one that
 -- send_state has just sent. changed is that of record_roles.

@@ -11,7 +11,9 @@ CREATE UNLOGGED TABLE IF NOT EXISTS quorate.role_stamp (name name NOT NULL, stam
 
 -- role_stamps returns for each role a value that changes with anything that the state says of it.
 CREATE OR REPLACE FUNCTION quorate.role_stamps() RETURNS TABLE (name name, stamp bigint)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET enable_nestloop = off AS $$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET enable_nestloop = off AS $$
+BEGIN
+    RETURN QUERY
     SELECT a.rolname, hashtidextended(a.ctid, a.xmin::text::bigint) # coalesce(more.stamp, 0) FROM pg_authid a LEFT JOIN (
         SELECT x.role, bit_xor(x.stamp) AS stamp FROM (
             SELECT m.member, hashtidextended(m.ctid, m.xmin::text::bigint # hashnameextended(r.rolname, 1) # hashnameextended(coalesce(g.rolname, ''), 2))
@@ -21,8 +23,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off SET enab
             UNION ALL SELECT c.objoid, hashtidextended(c.ctid, -c.xmin::text::bigint) FROM pg_shdescription c WHERE c.classoid = 'pg_authid'::regclass
             UNION ALL SELECT b.objoid, hashtidextended(b.ctid, b.xmin::text::bigint # (7::bigint << 40)) FROM pg_shseclabel b
              WHERE b.classoid = 'pg_authid'::regclass) x (role, stamp)
-         GROUP BY x.role) more ON more.role = a.oid
-$$;
+         GROUP BY x.role) more ON more.role = a.oid;
+END $$;
 
 -- roles_to_send returns the names, present and former, of the roles that the next state must have. It
 -- returns null if that state has to be whole. It notes these roles as sent by a client or by the sidecar.
@@ -60,9 +62,10 @@ CREATE TABLE IF NOT EXISTS quorate.later_role (role oid PRIMARY KEY, name text);
 
 -- recorded_roles returns the names by oid.
 CREATE OR REPLACE FUNCTION quorate.recorded_roles() RETURNS jsonb
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT coalesce(jsonb_strip_nulls(g.roles || (SELECT jsonb_object_agg(l.role, l.name) FROM quorate.later_role l)), g.roles) FROM quorate.globals g
-$$;
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN (SELECT coalesce(jsonb_strip_nulls(g.roles || (SELECT jsonb_object_agg(l.role, l.name) FROM quorate.later_role l)), g.roles) FROM quorate.globals g);
+END $$;
 
 -- record_roles records the present roles, or those among them with some names, as the replicated ones. Unless
 -- changed is null, it looks only at the roles that have or had one of these names.

@@ -4,7 +4,9 @@
 
 -- own_topics returns this server's values, as globals.Topic has them. A database in another encoding may have settings that are no UTF-8.
 CREATE OR REPLACE FUNCTION quorate.own_topics() RETURNS TABLE (name text, value jsonb)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+BEGIN
+    RETURN QUERY
     SELECT 'superuser_password', jsonb_build_object('password', a.rolpassword) FROM pg_authid a WHERE a.oid = 10
     UNION ALL
     SELECT 'superuser_settings', jsonb_build_object('settings', coalesce(jsonb_agg(jsonb_build_object(
@@ -26,8 +28,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
                    SELECT v FROM pg_db_role_setting s, unnest(s.setconfig) v
                     WHERE s.setdatabase = d.oid AND s.setrole = 0 AND v !~ '^quorate[.]' AND (d.encoding = pg_char_to_encoding('UTF8') OR v !~ '[^\x01-\x7F]')
                     ORDER BY v)) ORDER BY d.datname), '[]'))
-      FROM pg_database d WHERE d.datname IN ('postgres', 'template1') AND d.datname <> current_database()
-$$;
+      FROM pg_database d WHERE d.datname IN ('postgres', 'template1') AND d.datname <> current_database();
+END $$;
 
 -- topic has a row for each. It holds a verifier, so row security hides it from pg_read_all_data.
 CREATE TABLE IF NOT EXISTS quorate.topic (
@@ -45,9 +47,10 @@ INSERT INTO quorate.topic (name, seen) SELECT o.name, pg_catalog.jsonb_hash_exte
 
 -- changed_topics returns those whose values were changed on this server since a state was last sent or applied.
 CREATE OR REPLACE FUNCTION quorate.changed_topics() RETURNS TABLE (name text, value jsonb, hash bigint)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT o.name, o.value, hash FROM quorate.own_topics() o JOIN quorate.topic t ON t.name = o.name, jsonb_hash_extended(o.value, 0) hash WHERE t.seen <> hash
-$$;
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY SELECT o.name, o.value, h.hash FROM quorate.own_topics() o JOIN quorate.topic t ON t.name = o.name, jsonb_hash_extended(o.value, 0) h (hash) WHERE t.seen <> h.hash;
+END $$;
 
 -- note_topics takes note of these changes. With shared, they are those of a leader, and count for all regions.
 CREATE OR REPLACE FUNCTION quorate.note_topics(shared boolean) RETURNS void
