@@ -16,8 +16,8 @@ import (
 
 // Watcher finds in the WAL the commits that may have changed the State. It errs only to one
 // side: a commit that it does not report has written neither a catalog of the whole server nor
-// an event trigger. It also reports those that may have made an index valid or invalid, which no
-// event trigger tells of either.
+// an event trigger, except for what pg_shdepend says of the objects that it has created or dropped.
+// It also reports those that may have made an index valid or invalid, which no event trigger tells of either.
 type Watcher struct {
 	conn   *pgx.Conn
 	reader *wal.Reader
@@ -32,6 +32,7 @@ type Watcher struct {
 	unseen    uint64          // a transaction with a lower id may have written unnoticed
 	writers   map[uint64]bool // transactions and subtransactions that have written such a catalog
 	writerMax uint64
+	deleter   uint64 // see followsDeletion; 0: none
 	committed []uint64
 	beside    beside
 	lost      error // why the WAL cannot be followed, until the Watcher has begun anew at its end
@@ -74,7 +75,7 @@ func (w *Watcher) locate(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("watch for changes of roles: %w", err)
 	}
-	w.newest = w.unseen
+	w.newest, w.deleter = w.unseen, 0
 	clear(w.writers)
 	return nil
 }
@@ -187,8 +188,9 @@ func (w *Watcher) Visit(r wal.Record) error {
 	if r.Manager() == wal.ManagerSequence {
 		return nil
 	}
-	// New objects, temporary tables too, only add their owners. REASSIGN OWNED changes them.
-	harmless := r.Manager() == wal.ManagerHeap2 || op == heapInsert || w.exact
+	// New objects, temporary tables too, only add their owners, and dropped ones lose them. REASSIGN OWNED changes them.
+	dropped := w.followsDeletion(xid, r.Manager() == wal.ManagerHeap && op == heapDelete, tablespace == globalTablespace)
+	harmless := r.Manager() == wal.ManagerHeap2 || op == heapInsert || dropped || w.exact
 	validity := file == w.indexes && r.Manager() == wal.ManagerHeap && (op == heapUpdate || op == heapHotUpdate) && !w.exact
 	if tablespace == globalTablespace && !(file == w.dependencies && harmless) || database == w.reader.Database && (file == w.eventTriggers || validity) {
 		w.writers[xid], w.writerMax = true, max(w.writerMax, xid)
@@ -198,6 +200,23 @@ func (w *Watcher) Visit(r wal.Record) error {
 		clear(w.writers)
 	}
 	return nil
+}
+
+// followsDeletion takes each change of a row, and reports whether it is a deletion that follows one in a database, with
+// no other kind of change by the same transaction in between. That is how a dropped object leaves pg_shdepend: after its own row.
+// REASSIGN OWNED to the bootstrap superuser deletes there too, but it has just updated the object's row.
+//
+// Only one transaction is remembered. If another one deletes in between, the drop is reported, which merely costs time.
+func (w *Watcher) followsDeletion(xid uint64, deletes, shared bool) bool {
+	switch {
+	case deletes && shared:
+		return w.deleter == xid
+	case deletes:
+		w.deleter = xid
+	case w.deleter == xid:
+		w.deleter = 0
+	}
+	return false
 }
 
 // wrote reports whether the transaction of a commit record counts as having written such a catalog.
