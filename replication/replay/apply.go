@@ -365,6 +365,7 @@ type applier struct {
 	admit         func(*entry.Change) error // of a Running, which asks about all but rows; otherwise nil
 	guessed       *guessed                  // of a Running; nil: the last change was no guess
 	changedSchema bool                      // in this batch
+	lockLists     int                       // read in this batch: see lockListsMax
 	snapshotSlots []uint64                  // of this batch that have the leader's snapshot
 
 	tx      *Transaction

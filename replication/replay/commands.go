@@ -12,6 +12,11 @@ import (
 
 // command runs something that may change anything, including the session's settings.
 func (a *applier) command(name string, run func(context.Context, *pgx.Conn, []byte) error, content []byte) error {
+	return a.taggedCommand(name, "", run, content)
+}
+
+// taggedCommand is command for a schema change whose tag is known, which may leave the plans of some tables.
+func (a *applier) taggedCommand(name, tag string, run func(context.Context, *pgx.Conn, []byte) error, content []byte) error {
 	if a.touched != nil {
 		// In the log, the command may read rows that are missing here, or change their
 		// structure.
@@ -37,7 +42,7 @@ func (a *applier) command(name string, run func(context.Context, *pgx.Conn, []by
 	if status := a.s.conn.PgConn().TxStatus(); status != 'T' {
 		return fmt.Errorf("%s left the transaction in state %q", name, status)
 	}
-	if err := a.s.afterCommand(a.ctx); err != nil {
+	if err := a.s.afterCommand(a.ctx, a.mayKeepPlans(tag)); err != nil {
 		return fmt.Errorf("restore the session after: %s: %w", name, err)
 	}
 	a.pl.plans = a.s.plans
@@ -67,16 +72,25 @@ func (a *applier) beforeCommand() error {
 	return a.pl.drain()
 }
 
-// afterCommand restores the settings, and forgets what was derived from the schema.
-func (s *Session) afterCommand(ctx context.Context) error {
+// afterCommand restores the settings, and forgets what was derived from the schema: with keep, only of the tables
+// that the command may have changed.
+func (s *Session) afterCommand(ctx context.Context, keep bool) error {
 	if s.restoring == "" {
 		s.restoring = s.cfg.restoreSettings() + "; " + listPrepared
 	}
-	results, err := s.conn.PgConn().Exec(ctx, s.restoring).ReadAll()
+	sql := s.restoring
+	if keep {
+		sql += "; " + listLocked
+	}
+	results, err := s.conn.PgConn().Exec(ctx, sql).ReadAll()
 	if err != nil {
 		return err
 	}
-	return s.forgetDerived(ctx, results[len(results)-1].Rows)
+	last := len(results) - 1
+	if keep {
+		return s.forgetDerived(ctx, results[last-1].Rows, s.plans.untouched(results[last].Rows))
+	}
+	return s.forgetDerived(ctx, results[last].Rows, nil)
 }
 
 // state applies a message that describes a current state, such as a setting.

@@ -81,7 +81,7 @@ func (a *applier) ddl(c *entry.Change) error {
 			return err
 		}
 	}
-	if err := a.withoutDomainChecks(&e, func() error { return a.command("schema change", a.s.cfg.DDL, content) }); err != nil {
+	if err := a.withoutDomainChecks(&e, func() error { return a.taggedCommand("schema change", e.Tag, a.s.cfg.DDL, content) }); err != nil {
 		if len(e.newDefaults()) > 0 {
 			a.s.fallbacks.refusedDefaults = a.slot
 		}

@@ -96,6 +96,7 @@ func (pl *pipeline) send(st *statement, params [][]byte, want expectation, forma
 	if st.name == "" {
 		*pl.plans.statements++
 		st.name = derivedPrefix + strconv.Itoa(*pl.plans.statements)
+		want.plan.target.prepared = append(want.plan.target.prepared, st.name)
 		pl.p.SendPrepare(st.name, withNumbers(st.sql), nil)
 		prepare := want
 		prepare.prepare = true

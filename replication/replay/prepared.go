@@ -2,13 +2,14 @@ package replay
 
 import (
 	"context"
+	"maps"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
 )
 
 // A connection has two kinds of prepared statement. Those for the rows of a table are derived from its definition,
-// and end with each schema change. Standing ones name no table of the application, and outlast it.
+// and end with a schema change that may have reached it. Standing ones name no table of the application, and outlast each.
 const (
 	derivedPrefix = "replay_"
 	standingKey   = "replay.standing"
@@ -46,22 +47,28 @@ func (s *Session) forgetPlans(ctx context.Context) error {
 	return nil
 }
 
-// forgetDerived is forgetPlans, but keeps the standing statements. prepared has the rows of listPrepared. Code that
-// a superuser's command calls may have removed a statement, or put one of its own in its place. Then none is kept.
-func (s *Session) forgetDerived(ctx context.Context, prepared [][][]byte) error {
-	standing, intact := standingOf(s.conn), 0
+// forgetDerived is forgetPlans, but keeps the standing statements, and all that is known of the tables in kept. prepared
+// has the rows of listPrepared. Code that a superuser's command calls may have removed a statement, or put one of its own
+// in its place. Then nothing is kept.
+func (s *Session) forgetDerived(ctx context.Context, prepared [][][]byte, kept map[*target]bool) error {
+	next, due := s.plans.only(kept), maps.Clone(standingOf(s.conn))
+	for t := range kept {
+		for _, name := range t.prepared {
+			due[name] = true
+		}
+	}
 	var deallocate strings.Builder
 	for _, row := range prepared {
 		switch name, ours := string(row[0]), string(row[1]) == "f"; {
-		case ours && standing[name]:
-			intact++
+		case ours && due[name]:
+			delete(due, name)
 		case ours && strings.HasPrefix(name, derivedPrefix):
 			deallocate.WriteString("DEALLOCATE " + name + ";")
 		default:
 			return s.forgetPlans(ctx)
 		}
 	}
-	if intact != len(standing) {
+	if len(due) > 0 {
 		return s.forgetPlans(ctx)
 	}
 	if deallocate.Len() > 0 {
@@ -69,7 +76,7 @@ func (s *Session) forgetDerived(ctx context.Context, prepared [][][]byte) error 
 			return err
 		}
 	}
-	s.plans = newPlanCache(new(int))
+	s.plans = next
 	return nil
 }
 

@@ -17,7 +17,7 @@ func TestSettingsAreRestoredAfterACommand(t *testing.T) {
 	}
 	postgrestest.Exec(t, s.conn, "SET search_path = public", "SET timezone_abbreviations = 'India'", "SET session_replication_role = origin",
 		"SET TimeZone = 'Asia/Tokyo'", "SET LOCAL TimeZone = 'UTC'", "SET LOCAL DateStyle = 'German'", "SET lock_timeout = 0", "SET ROLE pg_monitor")
-	if err := s.afterCommand(t.Context()); err != nil {
+	if err := s.afterCommand(t.Context(), false); err != nil {
 		t.Fatal(err)
 	}
 	for _, next := range []string{"COMMIT", "SELECT"} {

@@ -29,6 +29,11 @@ type target struct {
 	// calls has the statements that confining has made, by the names of their functions.
 	calls map[string]*statement
 
+	// selfContained: all that is known of it is in its own definition and those of its sequences. It has no parent, no
+	// child, no type of the application and no expression in a column, an index or statistics.
+	selfContained bool
+	prepared      []string // the names of its statements in the connection
+
 	siblings int    // number of leaf partitions of the table through which its rows go; 0: they go there directly
 	path     string // the search_path in which its functions look for names; "": it has none that do
 
@@ -93,7 +98,7 @@ func (t *target) from() string { return " FROM " + t.aliased() }
 // loadTarget reads a table's definition from the catalog; it returns nil if the table
 // does not exist.
 func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*target, error) {
-	var partition bool
+	var partition, related bool
 	var computes bool // of values: for a generated column, or in an index or statistics
 	t := &target{shown: schema + "." + name, name: pgx.Identifier{schema, name}.Sanitize()}
 	// Without OFFSET 0, PostgreSQL 18 may hash a whole catalog for an EXISTS, although sequential scans are off.
@@ -108,11 +113,12 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 		    OR EXISTS (SELECT FROM pg_statistic_ext s WHERE s.stxrelid = c.oid AND s.stxexprs IS NOT NULL OFFSET 0)
 		    OR EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attgenerated <> '' OFFSET 0),
 		       EXISTS (SELECT FROM pg_cast k JOIN pg_type y ON k.casttarget IN (y.oid, y.typbasetype) JOIN pg_attribute a ON a.atttypid = y.oid
-		                WHERE a.attrelid = c.oid AND k.castsource = 'text'::regtype AND k.castfunc >= 16384 OFFSET 0)
+		                WHERE a.attrelid = c.oid AND k.castsource = 'text'::regtype AND k.castfunc >= 16384 OFFSET 0),
+		       c.relhassubclass OR EXISTS (SELECT FROM pg_inherits h WHERE h.inhrelid = c.oid OFFSET 0)
 		  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace,
 		       LATERAL (SELECT array_agg(p.oid) || c.oid AS oids FROM (SELECT relid::oid AS oid FROM pg_partition_tree(c.oid)) p) tree
 		 WHERE n.nspname = $1 AND c.relname = $2 AND c.relkind IN ('r', 'p')`,
-		schema, name, entry.LocalSchema, entry.FenceSchema).Scan(&t.oid, &t.partitioned, &partition, &t.fires, &computes, &t.casts)
+		schema, name, entry.LocalSchema, entry.FenceSchema).Scan(&t.oid, &t.partitioned, &partition, &t.fires, &computes, &t.casts, &related)
 	if err == pgx.ErrNoRows {
 		return nil, nil
 	}
@@ -141,6 +147,7 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 		return nil, fmt.Errorf("read the columns of table %s: %w", t.shown, err)
 	}
 	t.trees = slices.ContainsFunc(t.columns, func(c targetColumn) bool { return c.typ == "pg_node_tree" })
+	t.selfContained = !t.partitioned && !related && !computes && !slices.ContainsFunc(t.columns, func(c targetColumn) bool { return c.typeOID >= firstUserOID })
 	// Include unique indexes of partitions, because they also apply to rows that are
 	// inserted through the root. The cast keeps the planner from reading all indexes in their order.
 	rows, err = query(ctx, conn, `
