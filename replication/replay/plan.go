@@ -75,6 +75,7 @@ type planCache struct {
 	targets    map[[2]string]*target
 	statements *int // prepared in the connection, also by the caches of other shards
 	last       *plan
+	unused     int    // while last is nil: the commands since a plan was used
 	path       string // the session's search_path, while that is a table's own; otherwise ""
 }
 

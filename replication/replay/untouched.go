@@ -25,16 +25,21 @@ const (
 	// so to read it for all would make a restore in one transaction quadratic.
 	lockListsMax = 16
 
+	// unusedMax is for how many commands in a row plans are kept while no row needs one. To read the locks that often
+	// costs as much as to make a plan again.
+	unusedMax = 4
+
 	// firstUserOID is FirstNormalObjectId: lower OIDs belong to what comes with the server.
 	firstUserOID = 16384
 )
 
 // mayKeepPlans reports whether it is worth reading the locks after a command with this tag, and counts that.
 func (a *applier) mayKeepPlans(tag string) bool {
-	if a.lockLists >= lockListsMax || !slices.Contains(onRelations, tag) {
+	c := a.s.plans
+	if a.lockLists >= lockListsMax || c.last == nil && c.unused >= unusedMax || !slices.Contains(onRelations, tag) {
 		return false
 	}
-	for _, t := range a.s.plans.targets {
+	for _, t := range c.targets {
 		if t.selfContained {
 			a.lockLists++
 			return true
@@ -64,7 +69,10 @@ func (c *planCache) untouched(locked [][][]byte) map[*target]bool {
 func (c *planCache) only(kept map[*target]bool) *planCache {
 	next := newPlanCache(new(int))
 	if len(kept) > 0 {
-		*next.statements = *c.statements
+		*next.statements, next.unused = *c.statements, 1
+		if c.last == nil {
+			next.unused += c.unused
+		}
 	}
 	for id, t := range c.targets {
 		if kept[t] {

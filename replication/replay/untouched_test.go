@@ -79,3 +79,17 @@ func TestPlansWithinMigrations(t *testing.T) {
 	}
 	p.same("versions")
 }
+
+// The locks are not read for each command of a long series without rows, as a restore has it.
+func TestUnusedPlansEnd(t *testing.T) {
+	p, s := installed(t)
+	p.do("CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (0)")
+	p.apply(s, p.transactions())
+	for i := range unusedMax + 1 {
+		p.do(fmt.Sprintf("CREATE TABLE other%d ()", i))
+		p.apply(s, p.transactions())
+		if kept := len(s.plans.targets) > 0; kept != (i < unusedMax) {
+			t.Errorf("after %d commands the definition was kept: %t", i+1, kept)
+		}
+	}
+}
