@@ -27,7 +27,8 @@ END $clock$;
 CREATE OR REPLACE FUNCTION quorate.clock_of(statement text) RETURNS jsonb
 LANGUAGE plpgsql STABLE AS $$
 BEGIN
-    IF statement !~ '^(?:CREATE|ALTER) EXTENSION ' AND (statement !~ '[''$]' OR NOT quorate.may_read_clock(statement)) THEN
+    IF NOT starts_with(statement, 'CREATE EXTENSION ') AND NOT starts_with(statement, 'ALTER EXTENSION ')
+       AND (strpos(statement, '''') + strpos(statement, '$') = 0 OR NOT quorate.may_read_clock(statement)) THEN
         RETURN NULL;
     END IF;
     RETURN jsonb_build_object('quorate.clock', now());

@@ -125,11 +125,13 @@ DECLARE
     beside  boolean;
     changed boolean;
     context text;
+    query   CONSTANT text := current_query();
 BEGIN
     IF tag = 'REINDEX' OR coalesce(current_setting('quorate.bookkeeping', true), '') = 'on' AND quorate.is_bookkeeping() THEN
         RETURN; -- REINDEX fires events since PostgreSQL 17; each region reindexes by itself
     END IF;
-    IF tag <> 'ALTER TABLE' AND tag ~ '^(DROP|ALTER) ' AND (tag = 'ALTER SCHEMA' OR current_query() ~* '\m(drop|alter)\M.*\mquorate(_fence)?\M' COLLATE "C") THEN
+    IF tag <> 'ALTER TABLE' AND split_part(tag, ' ', 1) IN ('DROP', 'ALTER')
+       AND (tag = 'ALTER SCHEMA' OR strpos(lower(query COLLATE "C"), 'quorate') > 0 AND query ~* '\m(drop|alter)\M.*\mquorate(_fence)?\M' COLLATE "C") THEN
         -- Check before the command, which removes the objects that a check after it
         -- would need. The first three lines of the context lead here from the event trigger.
         context := quorate.english_context(3);
@@ -160,15 +162,18 @@ BEGIN
         END IF;
         -- Compare the query string last: it can be long, and this runs for each command
         -- in it.
-        IF pg_my_temp_schema() = 0 AND NOT opened AND current_query() !~* '\m(temp|temporary|pg_temp)\M' COLLATE "C" THEN
+        IF pg_my_temp_schema() = 0 AND NOT opened AND query !~* '\m(temp|temporary|pg_temp)\M' COLLATE "C" THEN
             PERFORM quorate.refuse_early(tag);
         END IF;
         IF tag <> 'DROP INDEX' THEN -- with CONCURRENTLY it must be the first to write
             -- Beside shards ddl_end_capture sends them, if this is about main. But afterwards nothing
             -- says what REASSIGN OWNED had done before, or what a repaired index was called, and
             -- DROP OWNED need not have dropped anything.
-            IF changed OR beside AND (tag = 'DROP OWNED' OR coalesce(nullif(current_setting('quorate.wrote', true), ''), quorate.shard()) = quorate.shard()
-                  AND (quorate.gave_away() OR EXISTS (SELECT FROM quorate.index_build))) THEN
+            IF beside THEN
+                changed := tag = 'DROP OWNED' OR coalesce(nullif(current_setting('quorate.wrote', true), ''), quorate.shard()) = quorate.shard()
+                    AND (quorate.gave_away() OR EXISTS (SELECT FROM quorate.index_build));
+            END IF;
+            IF changed THEN
                 PERFORM quorate.send_globals();
             END IF;
             -- Where a client pretends a script this runs after the command, whose table would count.
@@ -180,7 +185,7 @@ BEGIN
     END IF;
     IF tag = 'CREATE TABLE' THEN
         GET DIAGNOSTICS context = PG_CONTEXT;
-        IF context ~* '\mlike\M' COLLATE "C" OR current_query() ~* '\mlike\M' COLLATE "C" THEN -- to settle in vain does no harm
+        IF quorate.mentions(context, 'like') OR quorate.mentions(query, 'like') THEN -- to settle in vain does no harm
             PERFORM quorate.settle_before(tag);
         END IF;
     ELSIF tag IN ('CREATE INDEX', 'COMMENT', 'REFRESH MATERIALIZED VIEW', 'ALTER TABLE', 'ALTER INDEX', 'ALTER MATERIALIZED VIEW') THEN
@@ -200,8 +205,8 @@ BEGIN
         END IF;
     END IF;
     -- A concurrent command on an index must be the first to write. A concurrent refresh takes back the settings of its own commands.
-    IF (tag NOT IN ('CREATE INDEX', 'DROP INDEX') OR pg_current_xact_id_if_assigned() IS NOT NULL OR current_query() !~* '\mconcurrently\M' COLLATE "C"
-        OR NOT quorate.says(current_query(), '\mindex\s+concurrently\M'))
+    IF (tag NOT IN ('CREATE INDEX', 'DROP INDEX') OR pg_current_xact_id_if_assigned() IS NOT NULL OR NOT quorate.mentions(query, 'concurrently')
+        OR NOT quorate.says(query, '\mindex\s+concurrently\M'))
        AND (tag = 'REFRESH MATERIALIZED VIEW' OR current_setting('quorate.in_refresh', true) IS DISTINCT FROM 'on') THEN
         context := quorate.note_begun();
     END IF;
@@ -354,7 +359,7 @@ DECLARE
         'default_table_access_method', current_setting('default_table_access_method'),
         'default_toast_compression', current_setting('default_toast_compression')]);
 BEGIN
-    IF statement ~* '\malter\M.*\m(?:using|default|check)\M.*\(' COLLATE "C" THEN
+    IF strpos(statement, '(') > 0 AND strpos(lower(statement COLLATE "C"), 'alter') > 0 AND statement ~* '\malter\M.*\m(?:using|default|check)\M.*\(' COLLATE "C" THEN
         settings := settings::jsonb || quorate.evaluated_settings(statement);
     END IF;
     clock := quorate.clock_of(statement);

@@ -86,9 +86,9 @@ BEGIN
                 ELSE 'l' END AS kind
               FROM pg_event_trigger_ddl_commands() d) c;
     IF dropped <> '' THEN
-        lasting := lasting OR dropped ~ 'l';
-        temps := temps OR dropped ~ 't';
-        ours := ours OR dropped ~ 'q';
+        lasting := lasting OR strpos(dropped, 'l') > 0;
+        temps := temps OR strpos(dropped, 't') > 0;
+        ours := ours OR strpos(dropped, 'q') > 0;
     END IF;
 END $$;
 
@@ -170,7 +170,7 @@ CREATE OR REPLACE FUNCTION quorate.end_replayed_ddl(tag text, tables oid[]) RETU
 LANGUAGE plpgsql AS $$
 BEGIN
     IF tag = 'ALTER TABLE' THEN
-        PERFORM quorate.identified(tables, quorate.running_query(tag, quorate.outer_context()), true);
+        PERFORM quorate.identified(tables, NULL, true);
     END IF;
     IF current_setting('quorate.made', true) <> '' THEN
         PERFORM quorate.take_names(tag);
@@ -246,11 +246,11 @@ BEGIN
         PERFORM quorate.refuse_invalid_partition_index(tag);
     END IF;
     IF tag IN ('CREATE INDEX', 'CREATE TRIGGER', 'ALTER TABLE') THEN
-        IF tag <> 'ALTER TABLE' OR text_of !~* '\mpartition\M' COLLATE "C" OR NOT quorate.says(text_of, '\m(attach|detach)\s+partition\M') THEN
+        IF tag <> 'ALTER TABLE' OR NOT quorate.mentions(text_of, 'partition') OR NOT quorate.says(text_of, '\m(attach|detach)\s+partition\M') THEN
             PERFORM quorate.refuse_half_detached(tag);
         END IF;
     END IF;
-    IF pg_my_temp_schema() <> 0 AND tag ~ '^(CREATE|ALTER) ' THEN
+    IF pg_my_temp_schema() <> 0 AND split_part(tag, ' ', 1) IN ('CREATE', 'ALTER') THEN
         PERFORM quorate.refuse_on_temporary(tag);
     END IF;
     IF to_regnamespace('pg_quorate_slots') IS NOT NULL THEN
@@ -312,7 +312,7 @@ BEGIN
         SELECT string_agg(quorate.definition(c.objid), E';\n' ORDER BY c.objid) INTO text_of
           FROM (SELECT DISTINCT d.objid FROM pg_event_trigger_ddl_commands() d WHERE d.object_type = 'foreign table') c;
     END IF;
-    IF tag = 'CREATE TABLE' AND text_of ~* '\mlike\M' COLLATE "C" THEN
+    IF tag = 'CREATE TABLE' AND quorate.mentions(text_of, 'like') THEN
         PERFORM quorate.refuse_copies(text_of, quorate.path_of(caller));
         IF pg_my_temp_schema() <> 0 AND EXISTS (SELECT FROM quorate.copied_tables(text_of, quorate.path_of(caller)) t
                                                  WHERE (SELECT c.relpersistence FROM pg_class c WHERE c.oid = t.relation) = 't') THEN
@@ -320,10 +320,10 @@ BEGIN
             text_of := quorate.definition(tables[1]); -- LIKE a table that no other region has
         END IF;
     END IF;
-    IF tag IN ('CREATE TABLE', 'ALTER TABLE', 'CREATE FOREIGN TABLE', 'CREATE SCHEMA') AND text_of ~* '\mvalues\M' COLLATE "C" THEN
+    IF tag IN ('CREATE TABLE', 'ALTER TABLE', 'CREATE FOREIGN TABLE', 'CREATE SCHEMA') AND quorate.mentions(text_of, 'values') THEN
         text_of := quorate.with_stored_bounds(tag, text_of, quorate.path_of(caller));
     END IF;
-    IF tag IN ('CREATE FUNCTION', 'CREATE PROCEDURE', 'ALTER FUNCTION', 'ALTER PROCEDURE', 'ALTER ROUTINE') AND text_of ~* '\mcurrent\M' COLLATE "C" THEN
+    IF tag IN ('CREATE FUNCTION', 'CREATE PROCEDURE', 'ALTER FUNCTION', 'ALTER PROCEDURE', 'ALTER ROUTINE') AND quorate.mentions(text_of, 'current') THEN
         IF quorate.says(text_of, '\mfrom\s+current\M') THEN
             SELECT coalesce(max(quorate.function_definition(p.oid)), text_of) INTO text_of
               FROM pg_event_trigger_ddl_commands() c JOIN pg_proc p ON p.oid = c.objid AND c.classid = 'pg_proc'::regclass AND p.prokind <> 'a';
@@ -361,7 +361,7 @@ DECLARE
 BEGIN
     effects := '{}';
     IF tag = 'ALTER TABLE' THEN
-        IF text_of ~* '\m(concurrently|finalize)\M' COLLATE "C" THEN
+        IF quorate.mentions(text_of, 'concurrently') OR quorate.mentions(text_of, 'finalize') THEN
             partition := quorate.detached_partition(text_of, quorate.path_of(caller));
             IF partition IS NOT NULL THEN
                 text_of := quorate.detached(tables[1]::regclass, partition);
@@ -371,16 +371,16 @@ BEGIN
                 RETURN;
             END IF;
         END IF;
-        IF rewritten <> '' OR text_of ~* '\madd\M' COLLATE "C" THEN
+        IF rewritten <> '' OR quorate.mentions(text_of, 'add') THEN
             SELECT * INTO effects, refills FROM quorate.row_effects(caller, text_of, rewritten);
         END IF;
-        IF text_of ~* '\mattach\M' COLLATE "C" AND quorate.partitioned_by_oid(tables[1]) IS NOT NULL THEN
+        IF quorate.mentions(text_of, 'attach') AND quorate.partitioned_by_oid(tables[1]) IS NOT NULL THEN
             PERFORM quorate.admit_attached(tables[1], quorate.attached_partition(text_of, quorate.path_of(caller)));
         END IF;
-        IF text_of ~* '\mvalidate\M' COLLATE "C" AND quorate.says(text_of, '\mvalidate\s+constraint\M') THEN
+        IF quorate.mentions(text_of, 'validate') AND quorate.says(text_of, '\mvalidate\s+constraint\M') THEN
             effects := effects || jsonb_strip_nulls(jsonb_build_object('validated', quorate.validated(tables)));
         END IF;
-        IF pg_my_temp_schema() <> 0 AND text_of ~* '\mpg_temp\M' COLLATE "C" THEN
+        IF pg_my_temp_schema() <> 0 AND quorate.mentions(text_of, 'pg_temp') THEN
             text_of := quorate.with_temporary_functions(caller, text_of);
         END IF;
         text_of := text_of || quorate.identified(tables, text_of, false);
@@ -410,14 +410,15 @@ LANGUAGE plpgsql AS $$
 DECLARE
     relation oid;
 BEGIN
-    IF text_of ~* '\msession_user\M' COLLATE "C" AND tag ~ '^(?:GRANT|REVOKE|DROP OWNED|ALTER .*|CREATE (?:SCHEMA|POLICY|USER MAPPING))$' THEN
+    IF quorate.mentions(text_of, 'session_user') AND tag ~ '^(?:GRANT|REVOKE|DROP OWNED|ALTER .*|CREATE (?:SCHEMA|POLICY|USER MAPPING))$' THEN
         text_of := quorate.with_session_user(tag, text_of);
     END IF;
-    IF tag = 'CREATE INDEX' AND text_of ~* 'concurrently' COLLATE "C" THEN
+    IF tag = 'CREATE INDEX' AND strpos(lower(text_of COLLATE "C"), 'concurrently') > 0 THEN
         text_of := quorate.without_concurrently(tag, text_of);
     END IF;
     IF tag IN ('CREATE TABLE', 'ALTER TABLE', 'CREATE DOMAIN', 'ALTER DOMAIN')
-       AND (text_of ~* '\m(check|references)\M' COLLATE "C" OR current_setting('server_version_num')::integer >= 180000) THEN -- from 18 on NOT NULL has names, too
+       AND (quorate.mentions(text_of, 'check') OR quorate.mentions(text_of, 'references')
+            OR current_setting('server_version_num')::integer >= 180000) THEN -- from 18 on NOT NULL has names, too
         SELECT objects || coalesce(string_agg(', ' || json_build_object('type', 'constraint', 'identity', k.name, 'definition', k.definition), ''), '') INTO objects
           FROM quorate.new_constraints() k;
     END IF;
@@ -427,12 +428,12 @@ BEGIN
     IF tag IN ('CREATE TYPE', 'CREATE DOMAIN', 'CREATE EXTENSION', 'ALTER EXTENSION') THEN
         effects := effects || jsonb_strip_nulls(jsonb_build_object('types', quorate.type_numbers(tag)));
     END IF;
-    IF tag = 'ALTER TABLE' AND text_of ~* '\mattach\M' COLLATE "C" OR tag = 'CREATE INDEX' THEN
+    IF tag = 'ALTER TABLE' AND quorate.mentions(text_of, 'attach') OR tag = 'CREATE INDEX' THEN
         IF EXISTS (SELECT FROM pg_event_trigger_ddl_commands() d WHERE (SELECT c.relkind FROM pg_class c WHERE c.oid = d.objid) IN ('p', 'I')) THEN
             effects := effects || coalesce(nullif(jsonb_build_object('parents', quorate.index_parents()), '{"parents": null}'), '{}');
         END IF;
     END IF;
-    IF tag IN ('CREATE TABLE', 'ALTER TABLE') AND text_of ~* '\m(like|partition)\M' COLLATE "C" THEN -- Too many commands match, which only costs a look.
+    IF tag IN ('CREATE TABLE', 'ALTER TABLE') AND (quorate.mentions(text_of, 'like') OR quorate.mentions(text_of, 'partition')) THEN -- Too many commands match, which only costs a look.
         effects := effects || jsonb_strip_nulls(jsonb_build_object('numbered', quorate.numbered_indexes(CASE tag WHEN 'CREATE TABLE' THEN tables END)));
     END IF;
     IF virtual THEN
@@ -528,8 +529,9 @@ BEGIN
     END IF;
     IF quorate.lost_features() <> '{}' THEN PERFORM quorate.require_for_ddl(tag, caller->>'role', text_of); END IF;
     PERFORM quorate.vet_ddl(tag, text_of, own_log, traits.derives);
-    IF (CASE tag WHEN 'CREATE TABLE' THEN text_of ~* '\mlike\M' COLLATE "C"
-                 ELSE made.indexes IS NOT NULL OR tag = 'ALTER TABLE' AND text_of ~* '\m(?:attach|unique|primary|exclude)\M' COLLATE "C" END) THEN
+    IF (CASE tag WHEN 'CREATE TABLE' THEN quorate.mentions(text_of, 'like')
+                 ELSE made.indexes IS NOT NULL OR tag = 'ALTER TABLE' AND (quorate.mentions(text_of, 'attach') OR quorate.mentions(text_of, 'unique')
+                                                                          OR quorate.mentions(text_of, 'primary') OR quorate.mentions(text_of, 'exclude')) END) THEN
         IF made.indexes IS NOT NULL OR quorate.says(text_of, '[(,]\s*like\M|\m(?:attach|unique|primary|exclude)\M') THEN
             PERFORM quorate.refuse_unsent(tag, caller, text_of, made.tables, made.indexes);
         END IF;
@@ -541,19 +543,20 @@ BEGIN
 
     IF tag LIKE 'DROP %' AND tag <> 'DROP OWNED' THEN
         text_of := quorate.exact_drop(tag, text_of, names, made.temps);
-    ELSIF tag LIKE 'ALTER %' AND (tag = 'ALTER PUBLICATION' OR text_of ~* '\m(?:rename|schema|attribute)\M' COLLATE "C") THEN
+    ELSIF tag LIKE 'ALTER %' AND (tag = 'ALTER PUBLICATION'
+                                  OR quorate.mentions(text_of, 'rename') OR quorate.mentions(text_of, 'schema') OR quorate.mentions(text_of, 'attribute')) THEN
         -- classify_ddl goes by the schema. What has none, or has just left it, is Quorate's if it is hidden in plpgsql.
         PERFORM quorate.refuse_ours() FROM pg_event_trigger_ddl_commands() c WHERE c.objid >= 16384 AND EXISTS (
             SELECT FROM pg_depend d JOIN pg_extension x ON x.tableoid = d.refclassid AND x.oid = d.refobjid
              WHERE d.classid = c.classid AND d.objid = c.objid AND d.deptype IN ('e', 'i') AND x.extname = 'plpgsql' OFFSET 0);
         PERFORM quorate.await_writers(tag, text_of);
     END IF;
-    IF tag IN ('ALTER TABLE', 'ALTER FOREIGN TABLE', 'CREATE VIEW') AND text_of ~* '\m(?:add|replace)\M' COLLATE "C" THEN
+    IF tag IN ('ALTER TABLE', 'ALTER FOREIGN TABLE', 'CREATE VIEW') AND (quorate.mentions(text_of, 'add') OR quorate.mentions(text_of, 'replace')) THEN
         PERFORM quorate.await_widened();
     ELSIF tag = 'CREATE INDEX' AND current_setting('quorate.overtaken', true) = 'true' THEN
         PERFORM set_config('quorate.overtaken', '', true);
         SELECT b.caller, b.statement INTO caller, text_of FROM quorate.as_built(caller, text_of) b;
-    ELSIF tag = 'CREATE INDEX' AND text_of ~* 'concurrently' COLLATE "C" AND quorate.may_read_clock(text_of) THEN -- an earlier transaction has read it
+    ELSIF tag = 'CREATE INDEX' AND strpos(lower(text_of COLLATE "C"), 'concurrently') > 0 AND quorate.may_read_clock(text_of) THEN -- an earlier transaction has read it
         SELECT b.caller, b.statement INTO caller, text_of FROM quorate.as_built(caller, text_of) b;
     END IF;
     IF pg_relation_size('quorate.freed_name') > 0 THEN

@@ -75,7 +75,7 @@ CREATE OR REPLACE FUNCTION quorate_fence.ddl_start() RETURNS event_trigger LANGU
 DECLARE
     texts text;
 BEGIN
-    IF pg_catalog.current_setting('quorate.in_script', true) OPERATOR(pg_catalog.=) 'on' -- see ddl_end
+    IF (pg_catalog.current_setting('quorate.in_script', true) OPERATOR(pg_catalog.=) 'on') IS TRUE -- see ddl_end
        AND TG_TAG OPERATOR(pg_catalog.~) '^(CREATE (?!EXTENSION|INDEX)|ALTER (?!EXTENSION|TABLE|DOMAIN|SCHEMA)|COMMENT|GRANT|REVOKE)' THEN
         RETURN;
     END IF;
@@ -103,12 +103,12 @@ BEGIN
         RETURN;
     END IF;
     GET DIAGNOSTICS texts = PG_CONTEXT;
-    IF (texts COLLATE pg_catalog."C" OPERATOR(pg_catalog.~*) 'type|detach' OR pg_catalog.current_query() COLLATE pg_catalog."C" OPERATOR(pg_catalog.~*) 'type|detach')
-       AND NOT quorate.is_replay() THEN
+    texts := pg_catalog.lower(pg_catalog.concat(texts, ' ', pg_catalog.current_query()) COLLATE pg_catalog."C");
+    IF texts OPERATOR(pg_catalog.~~) ANY ('{%type%,%detach%}'::pg_catalog.text[]) AND NOT quorate.is_replay() THEN
         PERFORM quorate.before_alter(pg_catalog.current_setting('search_path'));
     END IF;
     IF NOT pg_catalog.has_table_privilege('pg_catalog.pg_authid', 'TRUNCATE') THEN -- which only a superuser has; pg_roles may be closed to the role
-        IF pg_catalog.concat(texts, ' ', pg_catalog.current_query()) OPERATOR(pg_catalog.~*) '\mtrigger(\s+all\M|\s*(/\*|--|"?quorate_|u&))' COLLATE pg_catalog."C" THEN
+        IF texts OPERATOR(pg_catalog.~~) '%trigger%' AND texts OPERATOR(pg_catalog.~*) '\mtrigger(\s+all\M|\s*(/\*|--|"?quorate_|u&))' COLLATE pg_catalog."C" THEN
             texts := quorate.english_context(1);
             texts := quorate.bare(quorate.running_query(TG_TAG, texts));
             -- A command may name one of our triggers if the leader's client has called loosen itself. Replay must not fail on that.
@@ -174,7 +174,7 @@ CREATE OR REPLACE FUNCTION quorate_fence.ddl_end() RETURNS event_trigger LANGUAG
 DECLARE
     caller text;
 BEGIN
-    IF pg_catalog.current_setting('quorate.in_script', true) OPERATOR(pg_catalog.=) 'on'
+    IF (pg_catalog.current_setting('quorate.in_script', true) OPERATOR(pg_catalog.=) 'on') IS TRUE
        AND TG_TAG OPERATOR(pg_catalog.~) '^(CREATE (?!EXTENSION|INDEX)|ALTER (?!EXTENSION|TABLE|DOMAIN|SCHEMA)|COMMENT|GRANT|REVOKE)' THEN
         IF NOT EXISTS (SELECT FROM pg_catalog.pg_event_trigger_ddl_commands() c WHERE NOT c.in_extension) THEN
             caller := pg_catalog.set_config('quorate.caller', '', true);

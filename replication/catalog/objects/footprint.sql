@@ -51,7 +51,7 @@ LANGUAGE plpgsql STABLE AS $tokens$
 DECLARE
     word CONSTANT text := '(?:"(?:[^"]|"")+"|[^\x01-\x40\x5B-\x5E\x60\x7B-\x7F][^\x01-\x23\x25-\x2F\x3A-\x40\x5B-\x5E\x60\x7B-\x7F]*)';
 BEGIN
-    IF statement ~ $re$['$/]|--$re$ THEN
+    IF statement LIKE ANY ('{%''%,%$%,%/%,%--%}') THEN
         statement := quorate.bare(statement);
     END IF;
     RETURN ARRAY(SELECT m[1] FROM regexp_matches(statement, word || '(?:[ \t\n\r\f]*\.[ \t\n\r\f]*' || word || ')*|[(),%]', 'g') m);

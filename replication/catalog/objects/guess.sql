@@ -20,12 +20,11 @@ CREATE OR REPLACE FUNCTION quorate.coming_statement(tag text) RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
     query     CONSTANT text := current_query();
-    semicolon CONSTANT integer := strpos(query, ';');
     place     text;
-    statement text;
+    statement text := quorate.lone_statement(tag, query);
 BEGIN
-    IF semicolon = 0 OR substr(query, semicolon + 1, 1) = '' THEN
-        RETURN btrim(query, E'; \t\n\r\f');
+    IF statement IS NOT NULL THEN
+        RETURN statement;
     END IF;
     place := coalesce(current_setting('quorate.place', true), '');
     statement := quorate.next_in_batch(tag, query);
@@ -42,7 +41,7 @@ DECLARE
     relation regclass;
     kind     "char";
 BEGIN
-    IF target.name IS NULL OR target.online OR statement ~* 'u&"' COLLATE "C" THEN
+    IF target.name IS NULL OR target.online OR strpos(lower(statement COLLATE "C"), 'u&"') > 0 THEN
         RETURN NULL;
     END IF;
     relation := quorate.named_relation(target.name, quorate.path_of(caller));

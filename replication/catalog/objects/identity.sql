@@ -86,7 +86,8 @@ END $$;
 
 -- identified is called after ALTER TABLE. It gives tables that have a key now their default back,
 -- and forgets the marks of those whose identity the statement sets. It returns commands that say
--- to the other regions what holds here: one that was seeded lacks the marks.
+-- to the other regions what holds here: one that was seeded lacks the marks. Replay passes no statement,
+-- because few tables need it.
 CREATE OR REPLACE FUNCTION quorate.identified(tables oid[], statement text, replayed boolean) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -98,7 +99,8 @@ BEGIN
         RETURN '';
     END IF;
     IF replayed THEN -- The commands that this function has added on the leader are not the client's.
-        statement := regexp_replace(statement, E'(?:\n; ALTER TABLE ONLY (?:[^" ]|"[^"]*")+ REPLICA IDENTITY (?:DEFAULT|FULL))+$', '');
+        statement := regexp_replace(quorate.running_query('ALTER TABLE', quorate.outer_context()),
+                                    E'(?:\n; ALTER TABLE ONLY (?:[^" ]|"[^"]*")+ REPLICA IDENTITY (?:DEFAULT|FULL))+$', '');
     END IF;
     set_here := strpos(lower(statement COLLATE "C"), 'replica') > 0 AND quorate.says(statement, '\mreplica\s+identity\M');
     WITH forgotten AS (

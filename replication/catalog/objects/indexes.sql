@@ -16,7 +16,7 @@ BEGIN
         RETURN;
     END IF;
     PERFORM set_config('quorate.index_build', '', false); -- of one that failed
-    IF current_query() ~* '\mconcurrently\M' COLLATE "C" AND quorate.says(current_query(), '\mindex\s+concurrently\M') THEN
+    IF strpos(lower(current_query() COLLATE "C"), 'concurrently') > 0 AND quorate.says(current_query(), '\mindex\s+concurrently\M') THEN
         PERFORM quorate.refuse_concurrent_build(current_query());
         IF quorate.sends_unfinished() THEN
             PERFORM quorate.await_first_commit();

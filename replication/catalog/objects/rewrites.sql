@@ -206,7 +206,7 @@ BEGIN
     IF added = 0 THEN
         RETURN '{}';
     END IF;
-    FOR relation IN SELECT f FROM quorate.family(tables) f WHERE rewritten !~ ('\m' || f || ' ') LOOP -- one at a time: then the server uses indexes
+    FOR relation IN SELECT f FROM quorate.family(tables) f WHERE strpos(',' || rewritten, ',' || f || ' ') = 0 LOOP -- one at a time: then the server uses indexes
         FOR filled IN SELECT a.* FROM (SELECT a.attname, a.atthasmissing, a.attmissingval::text AS value, a.atttypid, a.attgenerated, a.xmin FROM pg_attribute a
                                         WHERE a.attrelid = relation AND a.attnum > 0 ORDER BY a.attnum DESC LIMIT added) a
                        WHERE (a.atthasmissing OR a.attgenerated = '' AND (bare ~ '\mdefault\M' OR a.atttypid >= 10000)) AND quorate.is_own(a.xmin) LOOP

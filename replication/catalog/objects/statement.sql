@@ -42,12 +42,12 @@ BEGIN
         bare := bare || regexp_replace(substr(query, here, spot - here), $re$("[^"]*")|'[^']*'|--[^\n\r]*$re$, '\1', 'g');
         mark := substr(query, spot, 2);
         past := spot + 1;
-        IF mark ~ '^''' AND NOT standard THEN
+        IF left(mark, 1) = '''' AND NOT standard THEN
             past := regexp_instr(query, $re$'(?:[^'\\]|\\.)*'$re$, spot, 1, 1);
-        ELSIF mark = '' OR mark = '--' OR mark ~ $re$^['"]$re$ THEN
+        ELSIF mark = '' OR mark = '--' OR left(mark, 1) IN ('''', '"') THEN
             ends := 0; -- the end, or nothing closes what begins here
             RETURN;
-        ELSIF mark ~ '^;' THEN
+        ELSIF left(mark, 1) = ';' THEN
             -- Only rules and the bodies of functions contain semicolons that do not end
             -- the statement.
             words := CASE WHEN bare ~* '^\s*create\s+(?:or\s+replace\s+)?(?:rule|function|procedure)\M' COLLATE "C"
@@ -59,7 +59,7 @@ BEGIN
                 RETURN;
             END IF;
             bare := bare || ';';
-        ELSIF mark ~ $re$^[eE]'$re$ AND (spot = 1 OR substr(query, spot - 1, 1) !~ '[\w$]|[^\x01-\x7F]') THEN
+        ELSIF mark IN ('e''', 'E''') AND (spot = 1 OR substr(query, spot - 1, 1) !~ '[\w$]|[^\x01-\x7F]') THEN
             past := regexp_instr(query, $re$'(?:[^'\\]|\\.)*'$re$, spot, 1, 1);
         ELSIF mark = '/*' THEN
             depth := 1;
@@ -69,7 +69,7 @@ BEGIN
                 depth := depth + CASE WHEN past = 0 THEN 0 WHEN substr(query, past - 2, 2) = '/*' THEN 1 ELSE -1 END;
             END LOOP;
             bare := bare || ' ';
-        ELSIF mark ~ '^\$' AND (spot = 1 OR substr(query, spot - 1, 1) !~ '[\w$]|[^\x01-\x7F]')
+        ELSIF left(mark, 1) = '$' AND (spot = 1 OR substr(query, spot - 1, 1) !~ '[\w$]|[^\x01-\x7F]')
               AND regexp_instr(query, '\$(?:(?![0-9])(?:\w|[^\x01-\x7F])+)?\$|\$', spot, 1, 1) > past THEN
             words := regexp_substr(query, '\$[^$]*\$', spot);
             past := strpos(substr(query, spot + length(words)), words);
@@ -147,7 +147,7 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.bare(statements text) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on AS $bare$
 BEGIN
-    IF statements !~ $re$['$]|/\*|--$re$ THEN
+    IF statements NOT LIKE ALL ('{%''%,%$%,%/*%,%--%}') THEN
         RETURN statements;
     END IF;
     RETURN (SELECT coalesce(string_agg(s.bare, '; '), '') FROM quorate.split(statements) s);
@@ -166,6 +166,14 @@ BEGIN
     RETURN regexp_replace(regexp_replace(quorate.bare(query), '"(pg_temp|pg_toast|quorate|quorate_fence)"|"[^"]*"', '"\1"', 'g'),
                           '[$]|[^\x01-\x7F]', '_', 'g') ~* pattern COLLATE "C";
 END $$;
+
+-- mentions reports whether a text has a word in any letter case, also in a comment or a constant. The word is in lower case.
+--
+-- A session keeps only 32 compiled regular expressions, and to compile one costs as much as a query. So what runs for each command
+-- uses none for a tag, and none for a word that the text lacks. Callers get this expression inline if they pass a variable.
+CREATE OR REPLACE FUNCTION quorate.mentions(statement text, word text) RETURNS boolean
+LANGUAGE sql IMMUTABLE RETURN CASE pg_catalog.strpos(pg_catalog.lower(statement COLLATE "C"), word) WHEN 0 THEN false
+    ELSE statement COLLATE "C" OPERATOR(pg_catalog.~*) (E'\\m' OPERATOR(pg_catalog.||) word OPERATOR(pg_catalog.||) E'\\M') END;
 
 -- english_context returns PG_CONTEXT in English, without its first lines: that of this function, and those of the callers
 -- that lead here from a trigger. It is null if there are no others. Only a superuser may choose the language.
@@ -215,6 +223,21 @@ BEGIN
     RETURN words ~ ('^' || tag || '\M') AND NOT (tag LIKE '% OPERATOR' AND words ~ '^[A-Z]+ OPERATOR (?:CLASS|FAMILY)\M');
 END $$;
 
+-- lone_statement returns the only statement of a query string, or null if it takes the lexer to decide that. pg_restore ends each
+-- command with a semicolon and some line breaks.
+CREATE OR REPLACE FUNCTION quorate.lone_statement(tag text, query text) RETURNS text
+LANGUAGE plpgsql IMMUTABLE AS $$
+DECLARE
+    semicolon CONSTANT integer := strpos(query, ';');
+    rest      CONSTANT text := CASE semicolon WHEN 0 THEN '' ELSE substr(query, semicolon + 1, 16) END; -- all of a long string would cost time
+BEGIN
+    IF rest = '' OR octet_length(rest) < 16 AND ltrim(rest, E' \t\n\r\f') = ''
+                    AND quorate.first_word(left(query, 64)) = lower(split_part(tag, ' ', 1) COLLATE "C") THEN
+        RETURN btrim(query, E'; \t\n\r\f');
+    END IF;
+    RETURN NULL;
+END $$;
+
 -- this_statement returns the text of the DDL command that fired the event trigger.
 -- context is PG_CONTEXT without the trigger's own lines: empty for a command that the
 -- client sent, otherwise its innermost line quotes the command.
@@ -222,14 +245,10 @@ CREATE OR REPLACE FUNCTION quorate.this_statement(tag text, context text) RETURN
 LANGUAGE plpgsql AS $$
 DECLARE
     query text := CASE context WHEN '' THEN current_query() ELSE quorate.nested_query(tag, context) END;
-    semicolon integer := strpos(query, ';');
-    found text;
+    found text := quorate.lone_statement(tag, query);
 BEGIN
-    IF semicolon = 0 OR substr(query, semicolon + 1, 1) = '' THEN -- length() would have to count the characters of a long string
-        found := btrim(query, E'; \t\n\r\f');
-        IF quorate.first_word(found) = ANY (CASE tag WHEN 'SELECT INTO' THEN ARRAY['select', 'with'] ELSE ARRAY[lower(split_part(tag, ' ', 1) COLLATE "C")] END) THEN
-            RETURN found;
-        END IF;
+    IF found IS NOT NULL THEN
+        RETURN found;
     ELSIF context = '' THEN
         found := quorate.next_in_batch(tag, query);
     ELSE

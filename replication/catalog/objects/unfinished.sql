@@ -35,7 +35,7 @@ END $$;
 
 -- is_left_by_reindex reports whether an index has one of the names that REINDEX CONCURRENTLY uses on its way.
 CREATE OR REPLACE FUNCTION quorate.is_left_by_reindex(name name) RETURNS boolean
-LANGUAGE sql IMMUTABLE RETURN pg_catalog.strpos(name::text, '_cc') OPERATOR(pg_catalog.>) 0 AND name OPERATOR(pg_catalog.~) '_cc(new|old)[0-9]*$';
+LANGUAGE sql IMMUTABLE RETURN CASE pg_catalog.strpos(name::text, '_cc') WHEN 0 THEN false ELSE name OPERATOR(pg_catalog.~) '_cc(new|old)[0-9]*$' END;
 
 -- unfinished_of lists what is unfinished about a table. What REINDEX CONCURRENTLY has left counts also after TRUNCATE
 -- or VACUUM FULL has made it valid, because nothing else tells whether the log has it.
@@ -283,7 +283,7 @@ BEGIN
             PERFORM quorate.settle_table(relation, false);
         END IF;
     END LOOP;
-    IF tag = 'ALTER TABLE' AND split_part(context, E'\n', 6) = '' AND current_query() ~* '\mconcurrently\M' COLLATE "C"
+    IF tag = 'ALTER TABLE' AND split_part(context, E'\n', 6) = '' AND strpos(lower(current_query() COLLATE "C"), 'concurrently') > 0
        AND quorate.says(current_query(), '\mdetach\s+partition\M[^;]*\mconcurrently\M') THEN
         PERFORM quorate.await_first_commit();
     END IF;

@@ -31,9 +31,12 @@ END $$;
 
 -- invalid_constraints lists those of a table and its descendants.
 CREATE OR REPLACE FUNCTION quorate.invalid_constraints(relation oid) RETURNS oid[]
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
-    SELECT ARRAY(SELECT k.oid FROM pg_constraint k WHERE k.conrelid = ANY (quorate.family(relation)) AND NOT k.convalidated)
-$$;
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
+DECLARE
+    members CONSTANT oid[] := quorate.family(relation);
+BEGIN
+    RETURN ARRAY(SELECT k.oid FROM pg_constraint k WHERE k.conrelid = ANY (members) AND NOT k.convalidated);
+END $$;
 
 -- present_constraints describes a table to which replay is about to add constraints: the names of
 -- those that it has, and its invalid_constraints. It returns no row if the new ones must be
@@ -51,8 +54,8 @@ DECLARE
     item record;
 BEGIN
     FOR item IN
-        WITH RECURSIVE part (oid) AS (
-            SELECT unnest(named) UNION SELECT k.oid FROM part p, LATERAL (SELECT k.oid FROM pg_constraint k WHERE k.conparentid = p.oid OFFSET 0) k)
+        WITH RECURSIVE part (oid) AS ( -- UNION would clear a hash table of megabytes, which grows with the number of all constraints
+            SELECT unnest(named) UNION ALL SELECT k.oid FROM part p, LATERAL (SELECT k.oid FROM pg_constraint k WHERE k.conparentid = p.oid OFFSET 0) k)
         SELECT k.conrelid::regclass AS relation, (SELECT c.relkind FROM pg_class c WHERE c.oid = k.conrelid), array_agg(k.oid) AS constraints
           FROM pg_constraint k WHERE k.oid = ANY (ARRAY(TABLE part)) AND NOT k.convalidated GROUP BY k.conrelid ORDER BY k.conrelid
     LOOP
