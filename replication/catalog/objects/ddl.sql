@@ -111,6 +111,25 @@ BEGIN
     END IF;
 END $$;
 
+-- only_temporary reports whether the CREATE TABLE that begins is certain to make a temporary table, and to touch nothing else.
+-- Such a command needs no capture. context says from what it was called, and is null for a client's own command.
+--
+-- It must be alone in its string, because this_statement counts the others. The words that it may not have bring in other
+-- relations, or expressions that the server evaluates. Beside shards its defaults may draw from their sequences.
+CREATE OR REPLACE FUNCTION quorate.only_temporary(context text) RETURNS boolean
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    command CONSTANT text := lower(CASE WHEN context IS NULL THEN rtrim(current_query(), E'; \t\n\r\f')
+        WHEN starts_with(context, 'SQL statement "') THEN substr(context, length('SQL statement "') + 1) END COLLATE "C");
+BEGIN
+    IF (command COLLATE "C" ~ '^[ \t\n\r]*create[ \t\n\r]+(?:local[ \t\n\r]+)?temp(?:orary)?[ \t\n\r]+table[ \t\n\r]') IS NOT TRUE
+       OR command LIKE ANY ('{%;%,%like%,%inherits%,%partition%,%generated%,%exclude%}')
+       OR concat(current_setting('quorate.in_extension', true), current_setting('quorate.in_refresh', true)) NOT IN ('', '0') THEN
+        RETURN false;
+    END IF;
+    RETURN NOT EXISTS (SELECT FROM quorate.live_shard);
+END $$;
+
 -- ddl_start refuses, before the command takes locks and works, what certainly does not
 -- concern temporary objects; ddl_end refuses the rest, when the objects are known.
 --
@@ -154,6 +173,13 @@ BEGIN
     IF quorate.is_replay() THEN
         RETURN;
     END IF;
+    IF tag = 'CREATE TABLE' THEN
+        GET DIAGNOSTICS context = PG_CONTEXT;
+        IF strpos(lower(context || query COLLATE "C"), 'temp') > 0 AND quorate.only_temporary(quorate.english_context(3)) THEN
+            context := concat(quorate.note_begun(), set_config('quorate.captured', 'on', true));
+            RETURN;
+        END IF;
+    END IF;
     IF current_setting('quorate.quiet', true) IS DISTINCT FROM quorate.wal_insert_lsn()::text THEN
         opened := quorate.is_open();
         IF opened THEN
@@ -184,7 +210,6 @@ BEGIN
         END IF;
     END IF;
     IF tag = 'CREATE TABLE' THEN
-        GET DIAGNOSTICS context = PG_CONTEXT;
         IF quorate.mentions(context, 'like') OR quorate.mentions(query, 'like') THEN -- to settle in vain does no harm
             PERFORM quorate.settle_before(tag);
         END IF;

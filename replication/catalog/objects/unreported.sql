@@ -107,7 +107,8 @@ END $$;
 
 -- send_relations sends unreported relations with this transaction, and reports whether none had to
 -- be left for later. It runs before each command, which may need them. Unless thorough, it
--- looks at the newest relations only, so that its cost does not grow with their number.
+-- looks at the newest relations only, so that its cost does not grow with their number. Temporary ones
+-- do not count among these, because most are made without this look: see only_temporary.
 --
 -- A transaction writes in one log. If it has entered none yet, that is main's or, with any_log, the
 -- first that has something to send.
@@ -127,11 +128,11 @@ BEGIN
                           UNION SELECT u.relation FROM quorate.unsent u ORDER BY 1);
     ELSE
         suspects := ARRAY(SELECT c.oid FROM (
-                              (SELECT n.oid, n.relkind, n.relhastriggers, n.relhasindex, n.relpersistence, n.relnamespace FROM pg_class n
-                                WHERE n.oid <= (SELECT counter) ORDER BY n.oid DESC LIMIT 64) UNION ALL
-                              (SELECT n.oid, n.relkind, n.relhastriggers, n.relhasindex, n.relpersistence, n.relnamespace FROM pg_class n
-                                WHERE n.oid > (SELECT counter) ORDER BY n.oid DESC LIMIT 64)) c
-                           WHERE c.oid >= 16384 AND c.relkind IN ('r', 'm') AND NOT (c.relhastriggers OR c.relhasindex) AND c.relpersistence <> 't' AND c.relnamespace <> 'quorate'::regnamespace
+                              (SELECT n.oid, n.relkind, n.relhastriggers, n.relhasindex, n.relnamespace FROM pg_class n
+                                WHERE n.oid <= (SELECT counter) AND n.relpersistence <> 't' ORDER BY n.oid DESC LIMIT 64) UNION ALL
+                              (SELECT n.oid, n.relkind, n.relhastriggers, n.relhasindex, n.relnamespace FROM pg_class n
+                                WHERE n.oid > (SELECT counter) AND n.relpersistence <> 't' ORDER BY n.oid DESC LIMIT 64)) c
+                           WHERE c.oid >= 16384 AND c.relkind IN ('r', 'm') AND NOT (c.relhastriggers OR c.relhasindex) AND c.relnamespace <> 'quorate'::regnamespace
                           UNION ALL SELECT u.relation FROM quorate.unsent u ORDER BY 1);
     END IF;
     FOREACH suspect IN ARRAY suspects LOOP
