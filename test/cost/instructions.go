@@ -63,7 +63,28 @@ var (
 	// simpleInserts reach it in the extended protocol if the session has a tag.
 	simpleInserts = queries(nil, func(int) string { return insertRow })
 	newTables     = queries([]string{"BEGIN"}, func(i int) string { return createAnotherTable(1000 + i) }, "ROLLBACK")
+	// stagings are transactions with a temporary table.
+	stagings = queries(nil, func(int) string { return "CREATE TEMP TABLE stage (id integer PRIMARY KEY, note text) ON COMMIT DROP" })
 )
+
+// migrationSteps are what a framework sends for one table. Unlike one kind of command, they need more regular expressions than a
+// session keeps, unless the capture is sparing with these.
+var migrationSteps = []string{
+	"CREATE TABLE @ (id bigserial PRIMARY KEY, name text NOT NULL, amount numeric)",
+	"ALTER TABLE @ ADD COLUMN state integer NOT NULL DEFAULT 0",
+	"CREATE INDEX @_name ON @ (name);\n",
+	"ALTER TABLE @ ADD CONSTRAINT @_state FOREIGN KEY (state) REFERENCES @ (id)",
+	"ALTER TABLE @ RENAME COLUMN amount TO total",
+	"ALTER TABLE @ DROP COLUMN total",
+}
+
+// migrations sends migrationSteps for n tables.
+func migrations(ctx context.Context, conn *pgconn.PgConn, n int) error {
+	step := func(i int) string {
+		return strings.ReplaceAll(migrationSteps[i%len(migrationSteps)], "@", fmt.Sprint("migrated_", i/len(migrationSteps)))
+	}
+	return queries([]string{"BEGIN"}, step, "ROLLBACK")(ctx, conn, n*len(migrationSteps))
+}
 
 // boundInserts get a Flush if the session has a tag.
 func boundInserts(ctx context.Context, conn *pgconn.PgConn, n int) error {
@@ -144,6 +165,8 @@ func (s *countedServer) countSessions(ctx context.Context, database string, repo
 		{boundInserts, 20, 340, []way{{"insert_bound_instructions", ours + "&" + gatewaySession}}},
 		{simpleInserts, 20, 340, []way{{"insert_simple_instructions", ours + "&" + gatewaySession}}},
 		{newTables, 8, 18, []way{{"create_table_instructions", ours + "&" + gatewaySession}}},
+		{migrations, 6, 9, []way{{"migration_instructions", ours + "&" + gatewaySession}}},
+		{stagings, 8, 18, []way{{"temporary_table_instructions", ours + "&" + gatewaySession}}},
 	} {
 		base, err := s.each(ctx, plain, kind.script, kind.few, kind.many)
 		if err != nil {
