@@ -14,16 +14,16 @@ type NewDefault struct {
 	after      int    // the end of the subcommand
 }
 
-// NewDefaults lists those defaults of new columns, in each ALTER TABLE of a text, that are more than one constant or word.
+// NewDefaults lists those defaults of an ALTER TABLE's new columns that are more than one constant or word.
+// Further statements may follow that one, if they add no column with a default.
 // backslashes says that standard_conforming_strings is off.
 func NewDefaults(statement string, backslashes bool) (all []NewDefault) {
-	var actions []tokens
-	for _, s := range lex(statement, backslashes).statements() {
-		if s.at(0).is("alter") && s.at(1).is("table") {
-			actions = append(actions, s[2:].afterTable().outsideBrackets()...)
-		}
+	statements := lex(statement, backslashes).statements()
+	if len(statements) == 0 || !statements[0].at(0).is("alter") || !statements[0].at(1).is("table") ||
+		slices.ContainsFunc(statements[1:], func(s tokens) bool { return s.has("add") && s.has("default") }) {
+		return nil
 	}
-	for _, action := range actions {
+	for _, action := range statements[0][2:].afterTable().outsideBrackets() {
 		name := 1
 		if action.at(name).is("column") {
 			name++

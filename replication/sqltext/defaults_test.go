@@ -17,6 +17,7 @@ func TestWithConstants(t *testing.T) {
 		"ALTER TABLE t ALTER c SET DEFAULT f(), ADD FOREIGN KEY (c) REFERENCES u, ADD e int": "",
 		"ALTER TABLE t ADD c int DEFAULT f(); ALTER TABLE t ADD d int DEFAULT f()":           "",
 		"ALTER TABLE t ADD": "",
+		"ALTER TABLE t ADD c int DEFAULT f() ; ALTER TABLE t REPLICA IDENTITY DEFAULT": "ALTER TABLE t ADD c int DEFAULT <c> , ALTER COLUMN c SET DEFAULT f() ; ALTER TABLE t REPLICA IDENTITY DEFAULT",
 	} {
 		if want == "" {
 			want = statement
