@@ -68,9 +68,13 @@ func shardChangeCommand(cmd *cobra.Command, a *addressing, needed string, reques
 		}
 		r := request(args)
 		r.DryRun = *flags.dryRun
-		return runSteps(cmd, a, flags, "shard "+cmd.Name()+" "+strings.Join(args, " "), func(ctx context.Context, conn *grpc.ClientConn) (grpc.ServerStreamingClient[controlpb.Progress], error) {
+		err := runSteps(cmd, a, flags, "shard "+cmd.Name()+" "+strings.Join(args, " "), func(ctx context.Context, conn *grpc.ClientConn) (grpc.ServerStreamingClient[controlpb.Progress], error) {
 			return controlpb.NewShardChangesClient(conn).Change(ctx, r)
 		})
+		if err != nil && cmd.Context().Err() != nil {
+			return coded(exitError, "interrupted: the cluster completes the change or leaves it out, and unfolds the shards again. See which, with: %s", again(cmd, "paxosctl shard list"))
+		}
+		return err
 	}
 	return cmd
 }

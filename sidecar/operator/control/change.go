@@ -19,9 +19,14 @@ import (
 	"quorate/sidecar/status/admin"
 )
 
-// unfoldWithin bounds each unfold after a change. It does not end with the command: an interrupted
-// one leaves no shard folded.
-const unfoldWithin = time.Minute
+// stepWithin bounds each fold, the change itself, and each unfold. These do not end with the command, so that an
+// interrupted one leaves no shard folded, and no schema between two shards.
+const stepWithin = time.Minute
+
+// wholeStep returns the context of such a step.
+func wholeStep(command context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(command), stepWithin)
+}
 
 // ChangeService implements controlpb.ShardChangesServer for operators.
 type ChangeService struct {
@@ -181,12 +186,18 @@ func (p *Placer) change(ctx context.Context, r *controlpb.ChangeRequest, say rep
 
 func (p *Placer) redefineFolded(ctx context.Context, changes placement.Definitions, apart []*shard.Shard, say report) error {
 	for _, x := range apart {
-		pause, err := p.foldShard(ctx, x)
-		if err != nil {
+		step, cancel := wholeStep(ctx)
+		pause, err := p.foldShard(step, x)
+		if cancel(); err != nil {
 			return err
 		}
 		say("shard %s is folded%s", x.Name(), paused(pause))
+		if err := ctx.Err(); err != nil {
+			return err
+		}
 	}
+	ctx, cancel := wholeStep(ctx)
+	defer cancel()
 	for _, d := range changes {
 		if err := p.main.Redefine(ctx, d); err != nil {
 			return err
@@ -205,7 +216,7 @@ func (p *Placer) unfoldAgain(ctx context.Context, x *shard.Shard, say report) er
 	if x.Dropped() || x.Snapshot().Apart {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), unfoldWithin)
+	ctx, cancel := wholeStep(ctx)
 	defer cancel()
 	pause, err := p.unfold(ctx, x)
 	if err != nil {
