@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"bufio"
+	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,34 +12,49 @@ import (
 	"time"
 )
 
-// TestInterruptedMove presses Ctrl-C while the second of two shards is being folded. Both must get their logs back, and the schemas
-// must stay together in one of them.
+// TestInterruptedMove presses Ctrl-C at several moments of a move. Both shards must get their logs back, and the schemas must stay
+// together in one of them.
 func TestInterruptedMove(t *testing.T) {
 	c := Start(t, Options{Regions: 3, SteadyLeader: true})
 	main := c.Leader()
 	c.Exec(main, "CREATE SCHEMA eu; CREATE SCHEMA us; CREATE SCHEMA a; CREATE SCHEMA b")
 	c.Command("shard", "create", "eu", "--schema", "eu", "--schema", "a", "--schema", "b", "--leader", c.Others(main)[0])
 	c.Command("shard", "create", "us", "--schema", "us", "--leader", c.Others(main)[1])
+	const holder = "(SELECT shard::text FROM quorate.shards WHERE schemas::text[] @> '{a,b}')"
+	for _, moment := range []struct {
+		steps int // that the command has reported: two folds, and then two definitions
+		later time.Duration
+	}{{1, 30 * time.Millisecond}, {1, 100 * time.Millisecond}, {2, 10 * time.Millisecond}, {3, 0}} {
+		to := map[string]string{"eu": "us", "us": "eu"}[query[string](c, main, "SELECT "+holder)]
+		interruptMove(t, c, moment.steps, moment.later, "a", "b", "--to", to)
+		c.Eventually(2*time.Minute, "the command has ended in the cluster", func(context.Context) error {
+			_, err := c.Paxosctl("shard", "move", "us", "--to", "us", "--dry-run")
+			return err
+		})
+		c.awaitValue([]string{main}, fmt.Sprintf("after Ctrl-C at %+v both shards have logs, and one has the schemas", moment),
+			"SELECT count(*) FROM quorate.shards WHERE shard <> 'main' AND apart AND leader = preferred_leader AND "+holder+" IS NOT NULL", 2)
+	}
+}
 
-	move := exec.CommandContext(t.Context(), filepath.Join(Binaries(t), "paxosctl"), "shard", "move", "a", "b", "--to", "us", "--dir", c.Dir)
+// interruptMove sends SIGINT to paxosctl shard move, some time after it has reported some steps.
+func interruptMove(t *testing.T, c *Cluster, steps int, later time.Duration, args ...string) {
+	t.Helper()
+	move := exec.CommandContext(t.Context(), filepath.Join(Binaries(t), "paxosctl"), append([]string{"shard", "move", "--dir", c.Dir}, args...)...)
 	var said strings.Builder
 	move.Stderr = &said
-	steps, err := move.StdoutPipe()
+	out, err := move.StdoutPipe()
 	if err == nil {
 		err = move.Start()
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	first, _ := bufio.NewReader(steps).ReadString('\n') // without a line the next check fails
-	_ = move.Process.Signal(os.Interrupt)               // it may have ended
-	if err := move.Wait(); !strings.HasPrefix(first, "shard eu is folded") || err != nil && !strings.Contains(said.String(), "shard list") {
-		t.Fatalf("its first step is %q, and it ends with %v: %s", first, err, &said)
+	for lines := bufio.NewScanner(out); steps > 0 && lines.Scan(); {
+		steps--
 	}
-
-	const whole = `SELECT count(*) FROM quorate.shards WHERE shard <> 'main' AND apart
-		AND EXISTS (SELECT FROM quorate.shards WHERE schemas::text[] @> '{a,b}')`
-	c.awaitValue([]string{main}, "both shards have logs, and one has the schemas", whole, 2)
-	time.Sleep(2 * time.Second) // The leader of main would complete a fold that was left half done within a second.
-	c.awaitValue([]string{main}, "that lasts", whole, 2)
+	time.Sleep(later)
+	_ = move.Process.Signal(os.Interrupt) // it may have ended
+	if err := move.Wait(); steps > 0 || move.ProcessState.ExitCode() > 0 && !strings.Contains(said.String(), "shard list") {
+		t.Fatalf("%d steps are missing, and the command ends with %v: %s", steps, err, &said)
+	}
 }
