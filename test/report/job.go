@@ -27,6 +27,7 @@ type jobRunner struct {
 	test2json string
 	started   atomic.Int32
 	links     sync.Map // links has, by package, the function that links its test program once.
+	unshared  sync.Once
 }
 
 func newJobRunner(results string) (*jobRunner, error) {
@@ -67,18 +68,23 @@ func (o outcome) print(out io.Writer) {
 }
 
 func (r *jobRunner) run(job queue.Job) outcome {
+	share, err := queue.NewShare()
+	if err != nil {
+		r.unshared.Do(func() { fmt.Fprintln(os.Stderr, "report: a job with many processes can starve the others:", err) })
+	}
+	defer func() { _ = share.Remove() }() // The group of a job that has left a process behind does no harm.
 	if job.Package == "" {
-		return r.runCommand(job)
+		return r.runCommand(job, share)
 	}
 	program, err := r.link(job.Package)
 	if err != nil {
 		return outcome{job: job, err: err}
 	}
-	return r.runTests(job, program)
+	return r.runTests(job, program, share)
 }
 
-func (r *jobRunner) runCommand(job queue.Job) outcome {
-	cmd := exec.Command(r.self, append([]string{"measure"}, job.Suite.Command...)...)
+func (r *jobRunner) runCommand(job queue.Job, share queue.Share) outcome {
+	cmd := exec.Command(r.self, append([]string{"measure"}, share.Within(job.Suite.Command...)...)...)
 	cmd.Env = append(os.Environ(), job.Suite.Env...)
 	begun := time.Now()
 	printed, err := cmd.CombinedOutput()
@@ -104,10 +110,10 @@ func (r *jobRunner) link(pkg string) (string, error) {
 	return once.(func() (string, error))()
 }
 
-func (r *jobRunner) runTests(job queue.Job, program string) outcome {
-	cmd := exec.Command(r.test2json, "-t", "-p", queue.ImportPath(job.Package), r.self, "measure", program,
-		"-test.v=test2json", "-test.paniconexit0", "-test.timeout="+jobTimeout.String(),
-		"-test.run=^("+strings.Join(job.Tests, "|")+")$")
+func (r *jobRunner) runTests(job queue.Job, program string, share queue.Share) outcome {
+	cmd := exec.Command(r.test2json, "-t", "-p", queue.ImportPath(job.Package), r.self, "measure")
+	cmd.Args = append(cmd.Args, share.Within(program, "-test.v=test2json", "-test.paniconexit0", "-test.timeout="+jobTimeout.String(),
+		"-test.run=^("+strings.Join(job.Tests, "|")+")$")...)
 	if job.Cluster {
 		cmd.Args = append(cmd.Args, "-test.parallel=1") // The queue counts the job as one cluster.
 	}

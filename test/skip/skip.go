@@ -33,7 +33,7 @@ var allowedInCI = map[Reason]bool{
 	EarlierFailure: true, // The run has failed already.
 	NoThirdParty:   true, // Only some targets install pg_cron, PostGIS or pgvector, and not for every version.
 	NoServerOption: true, // conda-forge builds PostgreSQL 16 without ICU and lz4.
-	NoKernelOption: true, // No package brings loop devices or the scheduler's autogroups.
+	NoKernelOption: true, // No package brings loop devices, control groups or the scheduler's autogroups.
 }
 
 // Because ends the test without a result. The detail says what is missing, or how to run the test.
