@@ -203,6 +203,9 @@ const SnapshotPrefix = ReservedPrefix + "snapshot"
 // WantsSnapshotPrefix is the prefix of the message, outside any transaction, by which a database asks for that one.
 const WantsSnapshotPrefix = LocalPrefix + ".snapshot"
 
+// KeysPrefix is the prefix of a message in a transaction that adds a key to a table which another shard refers to; see quorate.note_keys.
+const KeysPrefix = LocalPrefix + ".keys"
+
 // BuildsPrefix is the prefix of the message that lists the leader's long index builds; see package ahead.
 const BuildsPrefix = CommandPrefix + "builds"
 

@@ -18,7 +18,9 @@ type Placement struct {
 	Step   Step   `json:"step"`
 	After  uint64 `json:"after,omitempty"` // slot of the other log
 
-	// Of Made. Changed and Dropped have Schemas and Leader.
+	Refers bool `json:"refers,omitempty"` // of Apart and Joined: the tables have foreign keys to main
+
+	// Of Made. Changed and Dropped have Schemas and Leader. Joined, Admitted and Doubted have the Schemas that they are about.
 	Schemas []string `json:"schemas,omitempty"` // all tables in these are the shard's
 	Leader  string   `json:"leader,omitempty"`  // the region that leads it, if that can
 	Members []byte   `json:"members,omitempty"` // the group's first membership
@@ -27,7 +29,7 @@ type Placement struct {
 // Step is what happens to a shard.
 type Step string
 
-// The steps. Opened and Closed are in the shard's own log, the others in that of main.
+// The steps. Opened, Closed, Admitted and Needs are in the shard's own log, the others in that of main.
 const (
 	Made   Step = "made"
 	Apart  Step = "apart"  // from here on the shard's log orders its commits
@@ -38,7 +40,19 @@ const (
 	// From log level 7 on, and only while the shard is folded.
 	Changed Step = "changed" // it has other schemas, or another preferred region
 	Dropped Step = "dropped" // it has no schemas
+
+	// From log level 16 on. The shard keeps its log.
+	Joined   Step = "joined"   // main's log orders no more commits in these schemas
+	Admitted Step = "admitted" // from here on the shard's log orders those of the joins up to After
+	Needs    Step = "needs"    // the next commits may refer to rows that main's log has up to After
+	Doubted  Step = "doubted"  // a recovery may have lost such rows, so the foreign keys from these schemas to main are NOT VALID
 )
+
+// MovesShard reports whether the step is part of a change of the whole shard's log or definition.
+func (s Step) MovesShard() bool { return s != Joined && s != Admitted && !s.AboutKeys() }
+
+// AboutKeys reports whether the step only concerns foreign keys. It changes neither rows nor the log of any table.
+func (s Step) AboutKeys() bool { return s == Needs || s == Doubted }
 
 // IsPlacement reports whether an encoded payload is one, without decoding it.
 func IsPlacement(payload []byte) bool {
@@ -59,11 +73,11 @@ func decodePlacement(b []byte) (*Placement, error) {
 		return nil, corrupt("placement: %v", err)
 	}
 	switch p.Step {
-	case Made, Apart, Folded, Opened, Closed, Changed, Dropped:
+	case Made, Apart, Folded, Opened, Closed, Changed, Dropped, Joined, Admitted, Needs, Doubted:
 	default:
 		return nil, corrupt("placement: unknown step %q", p.Step)
 	}
-	if p.Shard == "" || p.Number < 2 {
+	if p.Shard == "" || p.Number < 2 || p.Step == Joined && len(p.Schemas) == 0 {
 		return nil, corrupt("placement: shard %q with number %d", p.Shard, p.Number)
 	}
 	return &p, nil

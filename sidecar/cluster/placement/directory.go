@@ -24,6 +24,9 @@ type View struct {
 	Learned  paxosgroup.Slot // of the shard's log
 	Applied  paxosgroup.Slot // of the shard's log
 	Recorded paxosgroup.Slot // the decision of main's log that the database has recorded
+	Joined   paxosgroup.Slot // the last join that it has recorded,
+	Admitted paxosgroup.Slot // and the last whose tables it has opened
+	Awaits   paxosgroup.Slot // of main's log: replay of the shard's log has waited for it
 
 	Proposing paxosgroup.Ballot // the term in which captured commits are proposed; zero: none
 	Promoting bool
@@ -47,10 +50,11 @@ func (d Directory[S]) Apart(s S) bool { return s == d.main() || s.View().Placed.
 // MayOpen reports whether the region that leads the shard's log may take writes.
 func (d Directory[S]) MayOpen(s S) bool { return s == d.main() || s.View().Placed.MayOpen() }
 
-// LogOf returns the shard whose log orders the changes in a schema.
+// LogOf returns the shard whose log orders this database's changes in a schema. That is main until the database has admitted a
+// schema that has joined a shard: such a change was made before the join, or in a term of main that has ended.
 func (d Directory[S]) LogOf(schema string) S {
 	for _, s := range d.Known[1:] {
-		if v := s.View(); v.Placed.Apart && slices.Contains(v.Schemas, schema) {
+		if v := s.View(); v.Placed.Apart && slices.Contains(v.Schemas, schema) && !slices.Contains(v.arriving().Schemas(), schema) {
 			return s
 		}
 	}
@@ -133,7 +137,9 @@ func (d Directory[S]) ClosesGate(s S) bool { return d.Apart(s) || s.View().Open 
 func (d Directory[S]) Learn(s S, slot paxosgroup.Slot, p *entry.Placement) (openingVoid bool) {
 	v := s.View()
 	was := v.Placed.Decided
-	v.Placed.Learn(slot, p)
+	if v.Placed.Learn(slot, p); !p.Step.MovesShard() {
+		return false
+	}
 	moved := v.Placed.Decided != was
 	if moved {
 		delete(d.Marks.released, v.Group)

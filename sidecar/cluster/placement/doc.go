@@ -12,6 +12,10 @@
 //	        and opens the gate. If it ends in between, the next leader of main finishes it.
 //	change  Main's leader gives a folded shard other schemas or another preferred region
 //	        (Changed), or no schemas (Dropped).
+//	join    Main's leader closes the tables of some schemas, and main's log gives them to a shard
+//	        that is apart (Joined). The shard's leader applies main's log up to there, notes that in
+//	        the shard's log (Admitted), and opens the tables. If the shard is folded first, main's
+//	        leader opens them with the others.
 //
 // Invariants, exercised by test/sim:
 //
@@ -21,5 +25,7 @@
 //     wait for each other.
 //   - A shard's last sequence mark precedes the entry that moves it, and a region forgets the
 //     marks when it learns of the move.
+//   - A commit of a shard with foreign keys to main follows an entry (Needs) that names a slot of
+//     main's log, up to which that log has every key that the commit's database has shown.
 //   - A fresh read waits for every log that may hold an acknowledged commit.
 package placement

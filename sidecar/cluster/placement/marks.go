@@ -16,6 +16,7 @@ type Marks struct {
 	Tracker *sequence.Tracker
 
 	released map[paxosgroup.GroupID]paxosgroup.Ballot // see Release
+	leaving  departure                                // see ReleaseSchemas
 }
 
 // forget drops what the tracker knows of the sequences in some schemas, because they change
@@ -129,8 +130,11 @@ func (d Directory[S]) ledElsewhere(led []Tenure[S]) (elsewhere sequence.Schemas,
 		case main && !leads(s):
 			elsewhere.Only = append(elsewhere.Only, v.Schemas...)
 		case !main && leads(s):
-			elsewhere.Except = append(elsewhere.Except, v.Schemas...)
+			elsewhere.Except = append(elsewhere.Except, v.own()...)
 		}
+	}
+	if main {
+		elsewhere.Only = append(elsewhere.Only, d.inTransit()...)
 	}
 	return elsewhere, !main || len(elsewhere.Only) > 0
 }
@@ -138,7 +142,7 @@ func (d Directory[S]) ledElsewhere(led []Tenure[S]) (elsewhere sequence.Schemas,
 // SampleOf leaves in a sample the sequences of the logs that this region leads.
 func (d Directory[S]) SampleOf(sample sequence.Sample, led []Tenure[S]) sequence.Sample {
 	if len(d.Known) > 1 {
-		var released []string
+		released := d.inTransit()
 		for _, s := range d.Known[1:] {
 			if d.released(s) {
 				released = append(released, s.View().Schemas...)
@@ -164,10 +168,10 @@ func (d Directory[S]) MarksByLog(marks []entry.Mark) map[S][]entry.Mark {
 	return byLog
 }
 
-// SequencesOf selects the sequences whose marks are in the log of s.
+// SequencesOf selects the sequences whose marks are in the log of s. Those of schemas that are on their way are in none.
 func (d Directory[S]) SequencesOf(s S) sequence.Schemas {
 	if s != d.main() {
-		if schemas := s.View().Schemas; len(schemas) > 0 {
+		if schemas := s.View().own(); len(schemas) > 0 {
 			return sequence.Schemas{Only: schemas}
 		}
 		return sequence.Schemas{Only: []string{""}} // it was dropped, and an empty list would select all
@@ -179,6 +183,11 @@ func (d Directory[S]) SequencesOf(s S) sequence.Schemas {
 		}
 	}
 	return sequence.Schemas{Except: others}
+}
+
+// SequencesToFold selects those that main's leader takes over when it folds a shard: also the ones on their way.
+func (d Directory[S]) SequencesToFold(s S) sequence.Schemas {
+	return sequence.Schemas{Only: s.View().Schemas}
 }
 
 // LastMarks returns the upper bounds of the sequence values that this region may have handed out while it led the

@@ -6,7 +6,7 @@ package placement
 // MainAwaited reports whether a promotion in this region waits for main's replay.
 func (d Directory[S]) MainAwaited() bool {
 	for _, s := range d.Running {
-		if v := s.View(); v.Promoting && (s == d.main() || d.main().View().Applied < v.Placed.Decided) {
+		if v := s.View(); v.Promoting && (s == d.main() || d.main().View().Applied < max(v.Placed.Decided, v.Awaits)) {
 			return true
 		}
 	}

@@ -1,6 +1,8 @@
 package placement
 
 import (
+	"slices"
+
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
 )
@@ -19,12 +21,29 @@ type Record struct {
 	Opened paxosgroup.Slot `json:"opened,omitempty"`
 	Closed bool            `json:"closed,omitempty"`
 	Gate   paxosgroup.Slot `json:"gate,omitempty"`
+
+	// The joins of main's log since Decided, and the last of them that the shard's own log has admitted.
+	Joins    Joins           `json:"joins,omitempty"`
+	Admitted paxosgroup.Slot `json:"admitted,omitempty"`
+
+	// From main's log: whether the shard has ever had foreign keys to main, and the last slot that has doubted them.
+	Refers  bool            `json:"refers,omitempty"`
+	Doubted paxosgroup.Slot `json:"doubted,omitempty"`
 }
 
 // Learn takes in a step of the placement, from the slot of the log that has it. What is
 // known already changes nothing.
 func (r *Record) Learn(slot paxosgroup.Slot, p *entry.Placement) {
+	r.Refers = r.Refers || p.Refers
 	switch p.Step {
+	case entry.Joined:
+		if r.Extends(slot, p) {
+			r.Joins = append(slices.Clip(r.Joins), Join{Slot: slot, Schemas: p.Schemas})
+		}
+	case entry.Admitted:
+		r.Admitted = max(r.Admitted, paxosgroup.Slot(p.After))
+	case entry.Doubted:
+		r.Doubted = max(r.Doubted, slot)
 	case entry.Apart, entry.Folded:
 		if slot > r.Decided {
 			r.Apart, r.Decided, r.After = p.Step == entry.Apart, slot, paxosgroup.Slot(p.After)
@@ -39,16 +58,20 @@ func (r *Record) Learn(slot paxosgroup.Slot, p *entry.Placement) {
 			}
 		}
 	}
+	if r.Joins.Last() < r.Decided { // the definition of a later decision includes their schemas
+		r.Joins = nil
+	}
 }
 
 // CatchUp takes in what another region has learned, where that goes further: the entries may have
-// been truncated. It reports whether the other has a later decision, and so the newer definition.
+// been truncated. It reports whether the other has a later decision or join, and so the newer definition.
 func (r *Record) CatchUp(other Record) (decided bool) {
 	if other.Gate > r.Gate {
 		r.Opened, r.Closed, r.Gate = other.Opened, other.Closed, other.Gate
 	}
-	if decided = other.Decided > r.Decided; decided {
-		r.Apart, r.Decided, r.After = other.Apart, other.Decided, other.After
+	r.Admitted, r.Refers, r.Doubted = max(r.Admitted, other.Admitted), r.Refers || other.Refers, max(r.Doubted, other.Doubted)
+	if decided = max(other.Decided, other.Joins.Last()) > max(r.Decided, r.Joins.Last()); decided {
+		r.Apart, r.Decided, r.After, r.Joins = other.Apart, other.Decided, other.After, other.Joins
 	}
 	return decided
 }
