@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"quorate/replication/entry"
 	"quorate/replication/pgsession"
 	"quorate/replication/xid"
 )
@@ -42,6 +43,9 @@ type Config struct {
 	Unawaited func()
 	// WantsSnapshot is called for each message with entry.WantsSnapshotPrefix, and must not wait; nil: nobody wants to know.
 	WantsSnapshot func()
+	// AddsKeys is called at the commit of a transaction that has a message with entry.KeysPrefix, before the Handler gets the
+	// commit. replayed says that replay has written it. It must not wait; nil: nobody wants to know.
+	AddsKeys func(end entry.LSN, replayed bool)
 	// HeldUp is called after a large transaction for which another commit has waited a second or
 	// more, by the read loop or by Stream.Confirm; nil: nobody wants to know.
 	HeldUp func(Holdup)

@@ -41,6 +41,7 @@ type decoder struct {
 	authentic        func(xid uint64, content []byte) bool
 	unawaited        func()
 	wantsSnapshot    func()
+	addsKeys         func(end entry.LSN, replayed bool)
 	oneLog           func(schema, other string) bool
 	torn             func(b Begin, other string)
 	foreign          func(schema string, secondary bool) // called for transactions that replay wrote here; may be nil
@@ -68,6 +69,7 @@ type transaction struct {
 	torn        bool
 	tornBy      string // the schema of a second log
 	unawaited   bool
+	addsKeys    bool
 	trace       entry.Trace
 	tag         entry.Tag
 	fragments   uint32
@@ -297,6 +299,9 @@ func (d *decoder) onLogicalMessage(ctx context.Context, m []byte) error {
 	if lm.Transactional && d.tx.replayed && !d.tx.changed && string(lm.Prefix) == entry.UnpublishedPrefix {
 		d.tx.begin.Schema, d.tx.changed = string(lm.Content), true // it stands for the rows
 	}
+	if lm.Transactional && string(lm.Prefix) == entry.KeysPrefix {
+		d.tx.addsKeys = true
+	}
 	if d.wantsSnapshot != nil && string(lm.Prefix) == entry.WantsSnapshotPrefix {
 		d.wantsSnapshot()
 	}
@@ -462,6 +467,9 @@ func (d *decoder) commit(ctx context.Context, end entry.LSN) error {
 	d.tx = transaction{}
 	d.handed = end
 	d.reportReplayed(&tx)
+	if tx.addsKeys && d.addsKeys != nil && (tx.replayed || tx.disposition != 0) {
+		d.addsKeys(end, tx.replayed)
+	}
 	if tx.disposition == 0 {
 		return d.handler.Position(ctx, end)
 	}

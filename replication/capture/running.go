@@ -321,7 +321,7 @@ func (d *decoder) confirmContent(ctx context.Context, r *running, at entry.LSN) 
 		return r.atCommit(ReasonLookup, "read its commit record: %w", err)
 	}
 	if commit.Replayed { // a block names the origin only if the transaction's first change was a row
-		r.tx = transaction{open: true, begin: r.tx.begin, replayed: true}
+		r.tx = transaction{open: true, begin: r.tx.begin, replayed: true, addsKeys: r.tx.addsKeys}
 		return nil
 	}
 	defer func() { r.tx.hasOrigin = commit.HasOrigin }() // after takeBack, which restores r.tx

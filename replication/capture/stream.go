@@ -117,6 +117,7 @@ func start(ctx context.Context, conn *pgconn.PgConn, sock *socket, cfg Config) (
 		decoder.attempts = &lane.merger.attempts
 	}
 	decoder.authentic, decoder.unawaited, decoder.oneLog, decoder.torn = cfg.Authentic, cfg.Unawaited, cfg.OneLog, cfg.Torn
+	decoder.addsKeys = cfg.AddsKeys
 	decoder.wantsSnapshot = cfg.WantsSnapshot
 	decoder.holdups.report = cfg.HeldUp
 	decoder.blocks.pieces, decoder.blocks.inspector = cfg.Pieces, &inspector{session: cfg.Session}

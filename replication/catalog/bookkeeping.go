@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"quorate/tick"
 )
 
 // installLock prevents two simultaneous installations in one database.
@@ -74,4 +77,36 @@ func execIf(ctx context.Context, tx pgx.Tx, query, statement string, args ...any
 	}
 	_, err := tx.Exec(ctx, statement, args...)
 	return err
+}
+
+const (
+	// briefLockWait is below PostgreSQL's deadlock_timeout, so that no client is chosen as a victim.
+	briefLockWait = "500ms"
+	writersWithin = 10 * time.Second
+	writersPause  = 250 * time.Millisecond // in which the writers that queued go on
+)
+
+// waitBriefly bounds each wait for a lock in a transaction, because writers queue behind it.
+func waitBriefly(ctx context.Context, tx pgx.Tx) error {
+	_, err := tx.Exec(ctx, "SET LOCAL lock_timeout = '"+briefLockWait+"'")
+	return err
+}
+
+// besideWriters is bookkeeping for an f that locks tables against writers. It repeats f while that fails with an error for which
+// IsLocked holds, for writersWithin at most.
+func besideWriters(ctx context.Context, conn *pgx.Conn, f func(pgx.Tx) error) error {
+	for until := time.Now().Add(writersWithin); ; {
+		err := bookkeeping(ctx, conn, func(tx pgx.Tx) error {
+			if err := waitBriefly(ctx, tx); err != nil {
+				return err
+			}
+			return f(tx)
+		})
+		if !IsLocked(err) || time.Now().After(until) {
+			return err
+		}
+		if err := tick.Sleep(ctx, writersPause); err != nil {
+			return err
+		}
+	}
 }

@@ -124,12 +124,12 @@ func TestKeysThatStayInAPartition(t *testing.T) {
 	}
 
 	t.Run("all keys are named", func(t *testing.T) {
-		postgrestest.Exec(t, client, "CREATE TABLE users (id int PRIMARY KEY); CREATE TABLE eu.notes (author int REFERENCES users, reader int REFERENCES users)", "SET ROLE app")
+		postgrestest.Exec(t, client, "CREATE TABLE eu.users (id int PRIMARY KEY); CREATE TABLE notes (author int REFERENCES eu.users, reader int REFERENCES eu.users)", "SET ROLE app")
 		found, err := catalog.Crossing(ctx(t), own, "eu")
 		if n := query[int](t, client, "SELECT count(*)::int FROM quorate.crossing"); err != nil || n != 2 || strings.Count(found, "foreign key") != 2 {
 			t.Errorf("an ordinary role finds %d keys, and the refusal has %q, %v", n, found, err)
 		}
-		postgrestest.Exec(t, client, "RESET ROLE", "DROP TABLE eu.notes")
+		postgrestest.Exec(t, client, "RESET ROLE", "DROP TABLE notes")
 	})
 
 	postgrestest.Exec(t, client, alike, "INSERT INTO orders VALUES ('jp', 1)")

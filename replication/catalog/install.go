@@ -45,6 +45,8 @@ var objectFiles = []string{
 	"early",
 	"shards",
 	"crossings",
+	"parent_keys",
+	"joins",
 	"position",
 	"shard_indexes",
 	"session",

@@ -4,51 +4,30 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/jackc/pgx/v5"
-
-	"quorate/tick"
-)
-
-const (
-	// redefineLockWait is below PostgreSQL's deadlock_timeout, so that no client is chosen as a victim.
-	redefineLockWait = "500ms"
-	redefineWithin   = 10 * time.Second
-	redefinePause    = 250 * time.Millisecond // in which the writers that queued go on
 )
 
 // Redefine gives a folded shard other schemas or another preferred region. It first changes the
 // fences, which waits for running writers. Then decide logs the change, and returns its slot. So
 // nothing is logged unless the database can follow at once.
 func Redefine(ctx context.Context, conn *pgx.Conn, p Placed, decide func() (uint64, error)) error {
-	for until := time.Now().Add(redefineWithin); ; {
-		decided := false
-		err := bookkeeping(ctx, conn, func(tx pgx.Tx) error {
-			if _, err := tx.Exec(ctx, "SET LOCAL lock_timeout = '"+redefineLockWait+"'"); err != nil {
-				return err
-			}
-			p.Decided++ // any other value has the row replaced
-			if err := PlaceShard(ctx, tx, p); err != nil {
-				return err
-			}
-			decided = true
-			slot, err := decide()
-			if err == nil {
-				_, err = tx.Exec(ctx, "UPDATE quorate.shard SET decided = $2 WHERE name = $1", p.Name, int64(slot))
-			}
-			return err
-		})
-		if decided || !IsLocked(err) {
+	err := besideWriters(ctx, conn, func(tx pgx.Tx) error {
+		changed := p
+		changed.Decided++ // any other value has the row replaced
+		if err := PlaceShard(ctx, tx, changed); err != nil {
 			return err
 		}
-		if time.Now().After(until) {
-			return fmt.Errorf("open transactions have written in the schemas of shard %s: run the command again when they have ended: %w", p.Name, err)
+		slot, err := decide()
+		if err == nil { // this transaction has the row's lock, so decide is not repeated
+			_, err = tx.Exec(ctx, "UPDATE quorate.shard SET decided = $2 WHERE name = $1", p.Name, int64(slot))
 		}
-		if err := tick.Sleep(ctx, redefinePause); err != nil {
-			return err
-		}
+		return err
+	})
+	if IsLocked(err) {
+		return fmt.Errorf("open transactions have written in the schemas of shard %s: run the command again when they have ended: %w", p.Name, err)
 	}
+	return err
 }
 
 var errOnlyTried = errors.New("only tried")

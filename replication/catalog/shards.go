@@ -91,11 +91,15 @@ func PlaceOpen(ctx context.Context, conn *pgx.Conn, p Placed, g Gate, counter, r
 
 // ReplayPlacement is PlaceShard within the open transaction of replay.
 func ReplayPlacement(ctx context.Context, db Executor, p Placed) error {
+	return asReplayedBookkeeping(ctx, db, func() error { return PlaceShard(ctx, db, p) })
+}
+
+func asReplayedBookkeeping(ctx context.Context, db Executor, f func() error) error {
 	// As in bookkeeping, only one transaction at a time replaces the functions of fences.
 	if _, err := db.Exec(ctx, fmt.Sprintf("SET LOCAL quorate.bookkeeping = on; SELECT pg_advisory_xact_lock(%d)", int64(installLock))); err != nil {
 		return err
 	}
-	if err := PlaceShard(ctx, db, p); err != nil {
+	if err := f(); err != nil {
 		return err
 	}
 	_, err := db.Exec(ctx, "SET LOCAL quorate.bookkeeping = off")
@@ -114,14 +118,18 @@ func ReadDecided(ctx context.Context, conn *pgx.Conn, shard string) (uint64, err
 }
 
 // PlaceFences gives the tables of a shard its own fence that were created while it was
-// folded.
-func PlaceFences(ctx context.Context, conn *pgx.Conn, shard string) error {
-	return bookkeeping(ctx, conn, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(ctx, "SELECT quorate.place_fences($1)", shard); err != nil {
-			return fmt.Errorf("place the fences of shard %s: %w", shard, err)
-		}
-		return nil
+// folded, and places the triggers of its foreign keys to main. refers reports that it has such keys.
+func PlaceFences(ctx context.Context, conn *pgx.Conn, shard string) (refers bool, err error) {
+	err = besideWriters(ctx, conn, func(tx pgx.Tx) error {
+		return tx.QueryRow(ctx, "SELECT quorate.place_keys($1) FROM quorate.place_fences($1)", shard).Scan(&refers)
 	})
+	if IsLocked(err) {
+		return false, fmt.Errorf("open transactions have written in new tables of shard %s, or in tables that it refers to: run the command again when they have ended: %w", shard, err)
+	}
+	if err != nil {
+		return false, fmt.Errorf("place the fences of shard %s: %w", shard, err)
+	}
+	return refers, nil
 }
 
 // Crossing returns all that keeps a shard from having a log of its own, a line for each; empty: nothing.
@@ -175,7 +183,7 @@ func SchemasFor(ctx context.Context, conn *pgx.Conn, schemas []string) error {
 	var problem *string
 	err := conn.QueryRow(ctx, `SELECT CASE
 			WHEN n.oid IS NULL AND near.nspname IS NOT NULL THEN format('there is no schema %I: --schema takes the name as it is in pg_namespace, here %s', w.name, near.nspname)
-			WHEN n.oid IS NULL AND w.name LIKE '%,%' THEN format('there is no schema %I: give --schema once for each', w.name)
+			WHEN n.oid IS NULL AND w.name LIKE '%,%' THEN format('there is no schema %I: name each one by itself, without commas', w.name)
 			WHEN n.oid IS NULL THEN format('there is no schema %I: create it first', w.name)
 			WHEN s.name IS NOT NULL THEN format('schema %I belongs to shard %s already: see paxosctl shard list', w.name, s.name)
 			ELSE format('schema %I cannot belong to a shard: it is not for tables of users', w.name) END

@@ -69,7 +69,7 @@ func TestShards(t *testing.T) {
 	t.Run("schemas", func(t *testing.T) {
 		postgrestest.Exec(t, client, `CREATE SCHEMA "Far ""East"""`)
 		for schema, want := range map[string]string{
-			"eu": "", `Far "East"`: "", "none": "create it first", "": `there is no schema ""`, "EU": "pg_namespace, here eu", `"Far ""East"""`: `pg_namespace, here Far "East"`, "eu,us": "once for each",
+			"eu": "", `Far "East"`: "", "none": "create it first", "": `there is no schema ""`, "EU": "pg_namespace, here eu", `"Far ""East"""`: `pg_namespace, here Far "East"`, "eu,us": "without commas",
 			"pg_catalog": "cannot belong", "quorate": "cannot belong",
 		} {
 			err := catalog.SchemasFor(ctx(t), own, []string{schema})

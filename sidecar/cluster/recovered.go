@@ -22,6 +22,8 @@ type Recovered struct {
 	// Ends are the last slots from before the recovery, by shard.
 	Ends           map[string]paxosgroup.Slot `json:"ends"`
 	SequenceMargin int64                      `json:"sequence_margin"`
+	// Orphaned are the shards whose rows may refer to rows that main has lost.
+	Orphaned []string `json:"orphaned,omitempty"`
 	// FromDatabase is the region whose database the recovery has adopted; empty: none.
 	FromDatabase string `json:"from_database,omitempty"`
 	// AwaitsCopies says that the first term waits until enough regions have that database.

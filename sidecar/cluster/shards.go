@@ -3,6 +3,8 @@ package cluster
 import (
 	"slices"
 
+	"quorate/paxosgroup"
+	"quorate/replication/entry"
 	"quorate/sidecar/cluster/placement"
 )
 
@@ -20,6 +22,13 @@ type ShardRecord struct {
 
 	Cut         bool         `json:"cut,omitempty"` // as in Identity
 	Checkpoints []Checkpoint `json:"checkpoints,omitempty"`
+}
+
+// Define takes in the schemas and the preferred region of an entry. Call it before Learn.
+func (r *ShardRecord) Define(slot paxosgroup.Slot, p *entry.Placement) {
+	if r.Schemas = r.SchemasAfter(slot, p, r.Schemas); r.Redefines(uint64(slot), p) {
+		r.Leader = p.Leader
+	}
 }
 
 // Shard returns the record of a shard; nil if there is none.

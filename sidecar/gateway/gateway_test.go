@@ -112,6 +112,7 @@ func (s standing) find(shard string) besideMain {
 	return besideMain{}
 }
 
+func (standing) Joining(string) []string         { return nil }
 func (s standing) Schemas(shard string) []string { return []string{s.find(shard).schema} }
 func (s standing) Folded(shard string) bool      { return s.find(shard).leader == "" }
 

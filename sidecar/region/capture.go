@@ -50,7 +50,13 @@ func (r *Region) Entry(ctx context.Context, p entry.Payload) error {
 	r.mu.Lock()
 	s, term, times := r.shards.OfGroup(r.ledger.Capturing.Of.Group), r.ledger.Capturing.Term, r.receiving
 	begin, page, marksFirst := r.ledger.Capturing.LSN, r.carried.WALPageBytes(), r.mayPassMarks(&p)
+	refers := s.Refers()
 	r.mu.Unlock()
+	if refers && (p.Type == entry.TypeTransaction || p.Type == entry.TypeFragment && p.Fragment == 1) {
+		if err := s.GatherNeeds(ctx, term); err != nil {
+			return err
+		}
+	}
 	if marksFirst { // the commits before it need not wait
 		if err := s.Propose(ctx); err != nil {
 			return err

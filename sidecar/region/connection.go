@@ -163,7 +163,7 @@ func (c *connection) serve(ctx context.Context, applied paxosgroup.Slot) error {
 	for _, run := range []func(context.Context) error{
 		c.resolveDoubts, c.watchdog, c.guardOtherDatabases, c.throttle, c.raiseLevel, c.newVetter().Run, c.roles.Run, c.repeatProbes, c.proveDecoding,
 		c.truncateLogs, c.session.PredecodeWAL, c.shards.Expedite, c.runMainRoles,
-		c.databases.Run, c.proveFlushes, c.watchWaits, c.endOversized, c.tryLogins, c.noteIntact,
+		c.databases.Run, c.proveFlushes, c.watchWaits, c.endOversized, c.tryLogins, c.noteIntact, c.session.ServeParents,
 	} {
 		g.Go(func() error { return run(together) })
 	}

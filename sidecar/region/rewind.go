@@ -317,8 +317,21 @@ func (c *connection) undoWith(ctx context.Context, found *rewind.Collector, regi
 			return done, &sourceError{err}
 		}
 	}
+	hasChildren := func(part *shard.Session) bool { return due[part] != nil && part.Shard().Snapshot().Placement.Refers }
+	if slot := slots[c.main.Name()]; due[c.session] == nil && slot > c.main.AppliedWhole() && slices.ContainsFunc(c.parts, hasChildren) {
+		if err := c.session.AwaitRowsAt(ctx, slot); err != nil {
+			return done, &sourceError{err}
+		}
+		if err := c.session.CatchUpTo(ctx, slot, rows); err != nil {
+			return done, err
+		}
+	}
 	left := len(due)
-	for part, commits := range due {
+	for _, part := range c.parts { // main is the first, and has the parents of the others' rows
+		commits := due[part]
+		if commits == nil {
+			continue
+		}
 		left--
 		one, err := part.UndoCommits(ctx, commits, slots[part.Shard().Name()], rows, left == 0)
 		done.Touched, done.Restored, done.Tables = done.Touched+one.Touched, done.Restored+one.Restored, done.Tables+one.Tables

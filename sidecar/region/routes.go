@@ -23,6 +23,9 @@ func (r Routes) Names() ([]string, <-chan struct{}) { return r.region.shards.Nam
 // Schemas implements routing.Shards.
 func (r Routes) Schemas(shard string) []string { return r.region.shards.Schemas(shard) }
 
+// Joining implements routing.Shards.
+func (r Routes) Joining(shard string) []string { return r.region.shards.Joining(shard) }
+
 // Folded implements routing.Shards.
 func (r Routes) Folded(shard string) bool { return r.region.shards.Folded(shard) }
 

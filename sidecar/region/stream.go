@@ -34,7 +34,7 @@ func (c *connection) runCapture(ctx context.Context) error {
 		streams, err := c.openStreams(streamCtx, capture.Config{
 			Publication: catalog.DefaultPublication, ApplicationName: c.cfg.Postgres.ApplicationName, FragmentBytesMax: int(c.cfg.Capture.FragmentBytesMax),
 			Unawaited: c.region.noteUnawaited, AppliedApart: c.remoteApply, Counter: c.shards.Counter,
-			OneLog: c.shards.OneLog, Torn: c.region.torn, HeldUp: c.region.noteHoldup,
+			OneLog: c.shards.OneLog, Torn: c.region.torn, AddsKeys: c.shards.AddsKeys, HeldUp: c.region.noteHoldup,
 			Working: func() bool { return time.Since(time.Unix(0, c.sending.Load())) < sendingSeen },
 		})
 		if (pgserver.IsCode(err, "55006") || pgsession.Lost(err)) && (busy.IsZero() || time.Since(busy) < slotBusyMax) {

@@ -37,7 +37,7 @@ func (se *Session) catchUp() succession.Progress {
 	return succession.Progress{
 		Applied: se.role.applied, Chosen: chosen, Conflict: se.role.conflict != "", Stopped: se.shard.stops.halt.Stop != nil,
 		Inherits: !st.Opened && st.LastSlot > st.Chosen, Sends: sends,
-		Waits: !se.role.readsBack.IsZero() || !se.shard.IsMain() && se.set.main.role.applied < se.shard.placed.Decided,
+		Waits: !se.role.readsBack.IsZero() || !se.shard.IsMain() && se.set.main.role.applied < max(se.shard.placed.Decided, se.role.awaits),
 	}
 }
 

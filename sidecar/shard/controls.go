@@ -100,14 +100,25 @@ func (se *Session) Control(ctx context.Context, step func(context.Context, *pgx.
 	if se.shard.IsMain() {
 		return step(ctx, se.ctl)
 	}
+	return se.controls.borrow(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+		err := step(ctx, conn)
+		if conn.IsClosed() {
+			se.uncertain = errors.Join(errors.New("a control connection to PostgreSQL is closed"), err)
+		}
+		return err
+	})
+}
+
+// borrow runs a step on a free connection, for controlWithin at most.
+func (c *Controls) borrow(ctx context.Context, step func(context.Context, *pgx.Conn) error) error {
 	var conn *pgx.Conn
 	select {
-	case conn = <-se.controls.free:
+	case conn = <-c.free:
 	case <-ctx.Done():
 		return fmt.Errorf("wait for a control connection to PostgreSQL: %w", ctx.Err())
 	}
-	defer func() { se.controls.free <- conn }()
-	if err := se.controls.renew(ctx, &conn); err != nil {
+	defer func() { c.free <- conn }()
+	if err := c.renew(ctx, &conn); err != nil {
 		return err
 	}
 	if err := ctx.Err(); err != nil { // a term may be lost, and its gate must not open
@@ -119,16 +130,12 @@ func (se *Session) Control(ctx context.Context, step func(context.Context, *pgx.
 	defer cancel()
 	watch.Go(func() {
 		select {
-		case <-se.controls.over:
+		case <-c.over:
 			cancel()
 		case <-bounded.Done():
 		}
 	})
-	err := step(bounded, conn)
-	if conn.IsClosed() {
-		se.uncertain = errors.Join(errors.New("a control connection to PostgreSQL is closed"), err)
-	}
-	return err
+	return step(bounded, conn)
 }
 
 // setUpControl keeps plans. To plan a step takes longer than to run it, and hundreds of shards may take the same one at once.

@@ -71,6 +71,8 @@ type Clients interface {
 	// since when the first does; zero if there are none. release says whether this region
 	// takes their writes afterwards.
 	Hold(ctx context.Context, shard, to string) (since time.Time, release func(stays bool))
+	// HoldSchemas is Hold for the sessions whose schema is about to join a shard.
+	HoldSchemas(ctx context.Context, shard string, schemas []string, to string) (release func(stays bool))
 	// Drain is Hold that ends no transaction: it waits for them as w says. If it gives up, it names them.
 	Drain(ctx context.Context, shard, to string, w *clients.Wait) (since time.Time, release func(stays bool), err error)
 	// Force is Hold that does not wait for the transactions which are still open after the time grace.

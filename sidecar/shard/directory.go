@@ -33,6 +33,7 @@ func (s *Shard) View() placement.View {
 	return placement.View{
 		Group: s.groupID, Schemas: s.placed.Schemas, Placed: &s.placed.Record, Account: &s.account,
 		Learned: s.view.learned, Applied: s.role.applied, Recorded: s.recorded,
+		Joined: s.joins.recorded, Admitted: s.joins.admitted, Awaits: s.role.awaits,
 		Proposing: s.role.proposing, Promoting: s.role.state == admin.StatePromoting, Open: s.role.open, Settled: s.role.settled,
 	}
 }

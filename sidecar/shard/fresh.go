@@ -15,7 +15,7 @@ import (
 // any region before the call. It returns the slot of main's log up to which that is.
 func (set *Set) Fresh(ctx context.Context) (paxosgroup.Slot, error) { return set.FreshIn(ctx, nil) }
 
-// FreshIn is Fresh for main's log and those of some shards; nil: of all.
+// FreshIn is Fresh for main's log and those of some shards; nil: of all. A name that no shard has stands for all.
 //
 // Main's read index comes first, because main's log says which other logs exist: see ReadTargets of
 // placement.Directory.
@@ -26,15 +26,17 @@ func (set *Set) FreshIn(ctx context.Context, logs []string) (paxosgroup.Slot, er
 	}
 	set.main.hasten(index)
 	var targets []placement.ReadTarget[*Shard]
+	var all bool
 	err = set.mu.Await(ctx, func() bool {
 		targets = set.Directory().ReadTargets(index)
+		all = logs == nil || slices.ContainsFunc(logs, func(name string) bool { return set.named(name) == nil })
 		return targets != nil
 	})
 	if err != nil {
 		return 0, fmt.Errorf("this region has not learned the log up to slot %d, where commits are acknowledged: %w", index, err)
 	}
 	targets = slices.DeleteFunc(targets, func(t placement.ReadTarget[*Shard]) bool {
-		return logs != nil && t.Log != set.main && !slices.Contains(logs, t.Log.name)
+		return !all && t.Log != set.main && !slices.Contains(logs, t.Log.name)
 	})
 	g, asking := errgroup.WithContext(ctx)
 	for i := 1; i < len(targets); i++ {

@@ -35,6 +35,9 @@ func (s *Shard) ImageSlot() (paxosgroup.Slot, error) {
 	return s.view.large.Whole(slot), nil
 }
 
+// Whole returns the last slot up to the given one that divides no large transaction. The caller holds mu.
+func (s *Shard) Whole(slot paxosgroup.Slot) paxosgroup.Slot { return s.view.large.Whole(slot) }
+
 func UnlikeLog(conflict string) error {
 	return errors.New("this region's database does not match the log: " + conflict)
 }

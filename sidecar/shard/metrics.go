@@ -54,7 +54,7 @@ func (set *Set) ReplayStats() replay.Stats {
 	return sum
 }
 
-type replayMetrics struct{ applied, stopped prometheus.Counter }
+type replayMetrics struct{ applied, stopped, parentRounds prometheus.Counter }
 
 func newReplayMetrics(reg prometheus.Registerer) replayMetrics {
 	f := promauto.With(reg)
@@ -66,6 +66,10 @@ func newReplayMetrics(reg prometheus.Registerer) replayMetrics {
 		stopped: f.NewCounter(prometheus.CounterOpts{
 			Name: "quorate_replay_stops_total",
 			Help: "Times that replay stopped at an entry that it could not apply to this region's database.",
+		}),
+		parentRounds: f.NewCounter(prometheus.CounterOpts{
+			Name: "quorate_parent_waits_total",
+			Help: "Times that this region caught up with main because a session missed the parent of a foreign key.",
 		}),
 	}
 }

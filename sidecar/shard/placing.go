@@ -152,12 +152,14 @@ func (s *Shard) SetApart(ctx context.Context, name string) (closed time.Time, er
 		}
 		gate := x.gate(se.shard)
 		counter, replica := int64(ballot.Counter), int64(ballot.Replica)
+		p := entry.Placement{Shard: name, Number: uint32(x.groupID), Step: entry.Apart}
 		cancel := func() {}
 		defer func() { cancel() }()
-		recovery, err := placement.Unfold().Run(func(step placement.Step) error {
+		recovery, err := placement.Unfold().Run(func(step placement.Step) (err error) {
 			switch step {
 			case placement.CheckCrossing:
-				return se.separate(ctx, name)
+				p.Refers, err = se.separate(ctx, name)
+				return err
 			case placement.CloseGate:
 				closed = time.Now()
 				ctx, cancel = context.WithTimeout(ctx, DrainWithin) // the rest is a pause of writes
@@ -167,7 +169,6 @@ func (s *Shard) SetApart(ctx context.Context, name string) (closed time.Time, er
 			case placement.ReleaseSequences:
 				return se.releaseSequences(ctx, x, ballot)
 			case placement.Propose:
-				p := entry.Placement{Shard: name, Number: uint32(x.groupID), Step: entry.Apart}
 				return se.placeIn(ctx, ballot, &p, func() bool { return x.placed.Apart })
 			}
 			return unknownStep(step)
@@ -192,13 +193,14 @@ func unknownStep(step placement.Step) error {
 
 // separate checks that nothing joins a folded shard with another, and gives its new tables the
 // shard's fence. That is final only behind a closed gate; before, it spares writers a pause.
-func (se *Session) separate(ctx context.Context, name string) error {
+// refers reports that the shard has foreign keys to main.
+func (se *Session) separate(ctx context.Context, name string) (refers bool, err error) {
 	found, err := catalog.Crossing(ctx, se.ctl, name)
 	if err != nil {
-		return err
+		return false, err
 	}
 	if found != "" {
-		return fmt.Errorf("shard %s %w: %s. Drop that, or keep both in one shard", name, admin.ErrInseparable, found)
+		return false, fmt.Errorf("shard %s %w: %s. Drop that, or keep both in one shard", name, admin.ErrInseparable, found)
 	}
 	return catalog.PlaceFences(ctx, se.ctl, name)
 }
@@ -262,7 +264,7 @@ func (se *Session) foldClosed(ctx context.Context, ballot paxosgroup.Ballot) err
 func (se *Session) fold(ctx context.Context, x *Shard, ballot paxosgroup.Ballot) error {
 	se.mu.Lock()
 	dir := se.set.Directory()
-	due, after, sequences := dir.MayFold(x), x.placed.Gate, dir.SequencesOf(x)
+	due, after, sequences := dir.MayFold(x), x.placed.Gate, dir.SequencesToFold(x)
 	se.mu.Unlock()
 	if !due {
 		return nil // another step has folded it
@@ -438,13 +440,19 @@ func (s *Shard) CloseLog(ctx context.Context) (closed time.Time, err error) {
 // ReplayPlacement records a step of another region's leader in this database. What this
 // region has learned may go further, which does no harm: every gate is closed here.
 func (se *Session) ReplayPlacement(ctx context.Context, conn *pgx.Conn, p *entry.Placement) error {
-	if err := catalog.ReplayUnlogged(ctx, conn, p.Shard); err != nil || !se.shard.IsMain() {
-		return err
-	}
 	se.mu.Lock()
 	x := se.set.named(p.Shard)
 	placed := x.placedAs()
 	se.mu.Unlock()
+	switch p.Step {
+	case entry.Joined: // the shard's gate may be open
+		return se.replayJoin(ctx, conn, x, p)
+	case entry.Doubted:
+		return catalog.ReplayDoubt(ctx, conn, p.Schemas)
+	}
+	if err := catalog.ReplayUnlogged(ctx, conn, p.Shard); err != nil || !se.shard.IsMain() {
+		return err
+	}
 	if err := catalog.ReplayPlacement(ctx, conn, placed); err != nil {
 		return err
 	}
@@ -474,15 +482,24 @@ func (se *Session) PlaceAll(ctx context.Context) error {
 }
 
 // placeMissing is PlaceAll for decisions that this region made itself, as main's leader, and
-// did not record because its session ended: its own entries are not replayed.
+// did not record because its session ended: its own entries are not replayed. It also records joins.
 func (se *Session) placeMissing(ctx context.Context, conn *pgx.Conn) error {
 	var due []catalog.Placed
 	se.mu.Lock()
 	for _, s := range se.set.Directory().Unrecorded() {
 		due = append(due, s.placedAs())
 	}
+	beside := se.set.known[1:]
 	se.mu.Unlock()
-	return se.placeDue(ctx, conn, due)
+	if err := se.placeDue(ctx, conn, due); err != nil {
+		return err
+	}
+	for _, x := range beside {
+		if err := se.recordJoins(ctx, conn, x, func() placement.Joins { return se.set.Directory().ToRecord(x) }); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (se *Session) placeDue(ctx context.Context, conn *pgx.Conn, due []catalog.Placed) error {
@@ -497,7 +514,7 @@ func (se *Session) placeDue(ctx context.Context, conn *pgx.Conn, due []catalog.P
 	return nil
 }
 
-// placedAs is the shard as the database records it. The caller holds mu.
+// placedAs is the shard as the database records it, before its joins. The caller holds mu.
 func (s *Shard) placedAs() catalog.Placed {
-	return catalog.Placed{Name: s.name, Number: uint32(s.groupID), Schemas: s.placed.Schemas, Leader: s.placed.Leader, Apart: s.placed.Apart, Decided: uint64(s.placed.Decided)}
+	return catalog.Placed{Name: s.name, Number: uint32(s.groupID), Schemas: s.placed.Joins.Except(s.placed.Schemas), Leader: s.placed.Leader, Apart: s.placed.Apart, Decided: uint64(s.placed.Decided)}
 }

@@ -270,6 +270,9 @@ func (se *Session) openFence(ctx context.Context, ballot paxosgroup.Ballot, hori
 			return err
 		}
 	}
+	if err := se.doubtKeys(ctx, ballot); err != nil {
+		return err
+	}
 	own, err := se.openGates(ctx, ballot, horizon)
 	if own {
 		se.mu.Update(func() { se.shard.fenceOpened(time.Now()) })

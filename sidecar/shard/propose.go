@@ -76,10 +76,7 @@ func (s *Shard) Propose(ctx context.Context) error {
 		if ctx.Err() != nil || !errors.Is(err, paxosgroup.ErrNotLeader) {
 			return err
 		}
-		// Captured but not proposed: the stream starts over if this region opens
-		// another term with no other region's term in between.
-		s.account.Unproposed = true
-		s.proposalRefused(g.term)
+		s.withhold(g.term)
 		s.mu.WakeWatchers()
 		return nil
 	}

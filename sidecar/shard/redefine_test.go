@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"reflect"
 	"slices"
 	"testing"
 
@@ -30,7 +31,7 @@ func TestDefinitionsFollowTheLogAndImages(t *testing.T) {
 	has("after an older image", "billing", "eu")
 	set.learnPlacement(20, &entry.Placement{Shard: "eu", Number: 2, Step: entry.Changed, Schemas: []string{"old"}})
 	has("after an older entry", "billing", "eu")
-	if s.placed.Record != image.Record || s.space.limitsAt(0, s.Dropped()).KeepBytes != 100 {
+	if !reflect.DeepEqual(s.placed.Record, image.Record) || s.space.limitsAt(0, s.Dropped()).KeepBytes != 100 {
 		t.Errorf("%+v, with limits %+v", s.placed.Record, s.space.limitsAt(0, s.Dropped()))
 	}
 

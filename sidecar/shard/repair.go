@@ -80,6 +80,12 @@ func (r *replayer) repairFrom(ctx context.Context, region string, tx replay.Tran
 	if err := r.shard.awaitArrival(ctx, slot); err != nil {
 		return err
 	}
+	if main := r.shard.set.main; r.shard.Snapshot().Placement.Refers { // main's replay goes on meanwhile
+		main.hasten(slots[main.name])
+		waiting, cancel := context.WithTimeout(ctx, SourceWithin)
+		defer cancel()
+		_ = r.mu.Await(waiting, func() bool { return main.role.applied >= slots[main.name] }) // mayPass says whether that matters
+	}
 	begun := time.Now()
 	done, err := r.session.replays.Repair(ctx, replay.Repair{
 		Undo: []replay.Transaction{tx}, Slot: uint64(slot), RowsMax: r.shard.cfg.Rewind.RowsMax,
@@ -176,6 +182,40 @@ func (se *Session) UndoCommits(ctx context.Context, commits []rewind.Commit, slo
 	return done, nil
 }
 
+// CatchUpTo applies main's log up to a slot in a repair that undoes nothing there. The rows that another shard is repaired with
+// may have their parents in it.
+func (se *Session) CatchUpTo(ctx context.Context, slot paxosgroup.Slot, rows *snapshot.Rows) error {
+	_, err := se.replays.Repair(ctx, replay.Repair{
+		Slot: uint64(slot), RowsMax: se.cfg.Rewind.RowsMax,
+		Log:    func(yield func(*replay.Transaction) error) error { return se.logged(slot, yield) },
+		Record: func(context.Context, *pgx.Conn) error { return nil },
+	}, rows)
+	if err == nil {
+		se.mu.Update(func() { se.shard.setApplied(max(se.role.applied, slot)) })
+	}
+	return err
+}
+
+// errParentsMissing is why a repair cannot pass an entry Needs.
+var errParentsMissing error = &replay.UnfitError{Why: "the rows may refer to rows of main that this region has not applied"}
+
+// mayPass returns why a repair cannot pass another region's entry about a shard.
+func (se *Session) mayPass(d paxosgroup.Delivered) error {
+	p, err := entry.Decode(d.Entry.Payload)
+	if err != nil {
+		return fmt.Errorf("slot %d: %w", d.Slot, err)
+	}
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	switch {
+	case p.Placement.Step != entry.Needs:
+		return ErrCommitsMoved
+	case !se.set.Directory().MayApply(se.shard, se.shard, p.Placement):
+		return errParentsMissing
+	}
+	return nil
+}
+
 // logged yields the transactions to replay from the slots after the database's
 // progress.
 func (se *Session) logged(upTo paxosgroup.Slot, yield func(*replay.Transaction) error) error {
@@ -189,7 +229,11 @@ func (se *Session) logged(upTo paxosgroup.Slot, yield func(*replay.Transaction) 
 				return nil
 			}
 			if d.Verdict == paxosgroup.Effective && d.Entry.Incarnation != se.database.Incarnation() && entry.IsPlacement(d.Entry.Payload) {
-				return ErrCommitsMoved
+				if err := se.mayPass(d); err != nil {
+					return err
+				}
+				next = d.Slot + 1
+				continue
 			}
 			tx, err := se.transaction(d)
 			if err != nil {

@@ -260,8 +260,14 @@ func (r *replayer) awaitOther(ctx context.Context, d paxosgroup.Delivered) error
 	if err != nil {
 		return fmt.Errorf("slot %d: %w", d.Slot, err)
 	}
-	if p.Placement.After == 0 {
+	switch {
+	case p.Placement.After == 0:
 		return nil
+	case p.Placement.Step.MovesShard():
+	case d.Entry.Incarnation == r.shard.database.Incarnation(): // this database had all that its commits need
+		return nil
+	default:
+		return r.awaitMain(ctx, d.Slot, p.Placement)
 	}
 	if err := r.flush(ctx); err != nil {
 		return err
@@ -344,6 +350,7 @@ func (se *Session) apply(ctx context.Context, work []replay.Transaction, incarna
 	se.mu.Lock()
 	settled, holds := se.role.settled && !se.shard.stops.halt.replaced, se.shard.holdsSchemaChanges()
 	halt := se.shard.stops.halt
+	se.role.applying = paxosgroup.Slot(work[len(work)-1].Slot)
 	se.mu.Unlock()
 	if !settled {
 		// This region was promoted in the meantime: in its own term there is nothing to

@@ -103,6 +103,10 @@ func (se *Session) RunRoles(ctx context.Context) error {
 		case role.Promote:
 			err = se.promote(ctx, in.Ballot)
 		}
+		var joins <-chan time.Time
+		if err == nil && (next == role.Lead || next == role.Wait || next == role.Settle) {
+			joins, err = se.tendJoins(ctx)
+		}
 		if err != nil {
 			return endOf(ctx, err)
 		}
@@ -124,6 +128,7 @@ func (se *Session) RunRoles(ctx context.Context) error {
 		case <-profileChanged:
 		case <-turns.Woken():
 		case <-again:
+		case <-joins:
 		case r := <-se.requests:
 			if err := se.betweenSteps(ctx); err != nil {
 				r.done <- errSessionEnded
@@ -150,13 +155,13 @@ func (se *Session) learnChosen(ctx context.Context) error {
 type stance struct {
 	inputs  role.Inputs // without those from the group
 	state   State
-	decided paxosgroup.Slot
+	decided paxosgroup.Slot // or the last join
 }
 
 // stance returns the present one. The caller holds mu.
 func (se *Session) stance() stance {
 	s, db := se.shard, se.database
-	return stance{state: s.role.state, decided: s.placed.Decided, inputs: role.Inputs{
+	return stance{state: s.role.state, decided: max(s.placed.Decided, s.placed.Joins.Last()), inputs: role.Inputs{
 		Term: s.view.term.ballot, OwnTerm: s.view.term.incarnation == db.Incarnation(),
 		Lineage: s.NoForeignTermSinceOpen(), MayOpen: se.set.Directory().MayOpen(s),
 		Proposing: s.role.proposing, Restarting: !s.role.restart.IsZero(), Unproposed: s.account.Unproposed, Unresolved: s.Unresolved(),
@@ -353,6 +358,9 @@ func (se *Session) resumeLeading(ctx context.Context, ballot paxosgroup.Ballot) 
 	se.mu.Unlock()
 	if open {
 		if err := se.skipLostValues(ctx, ballot, true); err != nil {
+			return err
+		}
+		if err := se.doubtKeys(ctx, ballot); err != nil {
 			return err
 		}
 		// While this shard did not lead, another one may have settled, or the region may have withdrawn.

@@ -18,12 +18,22 @@ func (set *Set) Names() (names []string, changed <-chan struct{}) {
 	return names, set.nextRoute()
 }
 
-// Schemas lists the schemas of a shard; none: it is main, or unknown.
+// Schemas lists the schemas of a shard, without those that are joining it; none: it is main, or unknown.
 func (set *Set) Schemas(shard string) []string {
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	if s := set.named(shard); s != nil {
-		return s.placed.Schemas
+		return s.placed.Unadmitted().Except(s.placed.Schemas)
+	}
+	return nil
+}
+
+// Joining lists the schemas that main's log has given to a shard, and whose writes that shard is not known to take yet.
+func (set *Set) Joining(shard string) []string {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	if s := set.named(shard); s != nil {
+		return s.placed.Unadmitted().Schemas()
 	}
 	return nil
 }

@@ -124,7 +124,7 @@ func (se *Session) raiseToLastMarks(ctx context.Context) error {
 // with which the shard leaves this log. When it returns nil,
 // the last mark has been proposed, and sessions that draw values are ended as on a follower.
 func (se *Session) releaseSequences(ctx context.Context, x *Shard, term paxosgroup.Ballot) error {
-	if err := se.markUnlogged(ctx, x); err != nil {
+	if err := se.markUnlogged(ctx, x.Snapshot().Placement.Schemas); err != nil {
 		return fmt.Errorf("mark the unlogged sequences of shard %s: %w", x.name, err)
 	}
 	se.mu.Update(func() { se.set.Directory().Release(x, term) })
@@ -135,11 +135,8 @@ func (se *Session) releaseSequences(ctx context.Context, x *Shard, term paxosgro
 	return nil
 }
 
-// markUnlogged has all sequences read and marked if a shard has unlogged ones, whose moves the WAL does not show.
-func (se *Session) markUnlogged(ctx context.Context, x *Shard) error {
-	se.mu.Lock()
-	schemas := x.placed.Schemas
-	se.mu.Unlock()
+// markUnlogged has all sequences read and marked if some schemas have unlogged ones, whose moves the WAL does not show.
+func (se *Session) markUnlogged(ctx context.Context, schemas []string) error {
 	var some bool
 	err := se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		some, err = sequence.AnyUnlogged(ctx, conn, schemas)

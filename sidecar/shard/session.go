@@ -41,6 +41,8 @@ type Session struct {
 	ctl      *pgx.Conn // main's control connection; see Control
 	controls *Controls // those of secondary shards
 
+	mayHaveClosed bool // of main: schemas may be closed for a join that has failed; only RunRoles uses it
+
 	uncertain error            // a step of a secondary shard may or may not have had an effect; only RunRoles uses it
 	replay    *replay.Session  // of the first database
 	databases *database.Set    // nil beside main
@@ -68,7 +70,7 @@ func (s *Shard) NewSession(c SessionConfig) *Session {
 		requests: make(chan request), repairs: make(chan request),
 	}
 	if s.IsMain() {
-		se.ctl, se.databases = c.Control, c.Databases
+		se.ctl, se.databases, se.mayHaveClosed = c.Control, c.Databases, true
 	}
 	se.replays = se.databases.NewReplay()
 	return se
@@ -111,6 +113,7 @@ func (se *Session) StartSecondary(ctx context.Context, cfg replay.Config) error 
 	var repaired entry.LSN
 	var decided uint64
 	var open bool
+	var schemas map[string]bool
 	err := se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		if opened, err = catalog.ReadOpening(ctx, conn, s.name); err != nil {
 			return err
@@ -119,6 +122,9 @@ func (se *Session) StartSecondary(ctx context.Context, cfg replay.Config) error 
 			return err
 		}
 		if repaired, err = catalog.ReadRepaired(ctx, conn, s.name, uint64(se.database.Incarnation())); err != nil {
+			return err
+		}
+		if schemas, err = catalog.ReadSchemas(ctx, conn, s.name); err != nil {
 			return err
 		}
 		open, err = s.gate(s).IsOpen(ctx, conn)
@@ -132,6 +138,7 @@ func (se *Session) StartSecondary(ctx context.Context, cfg replay.Config) error 
 	}
 	se.mu.Update(func() {
 		s.recorded = paxosgroup.Slot(decided)
+		s.joins = s.joinsIn(schemas)
 		if s.placed.Decided > s.recorded {
 			opened = catalog.Opening{} // it is from an earlier placement
 		}
@@ -169,6 +176,7 @@ func (s *Shard) standAt(progress paxosgroup.Slot) {
 		s.role.applied = progress
 	}
 	s.setApplied(s.role.applied)
+	s.role.needed = 0 // a crash may have cost main what it had applied
 	// A server that was restored to an earlier state has lost part of what it had:
 	// neither this region's log nor another's may be truncated on account of it.
 	s.role.durable = min(s.role.durable, s.view.keptAfter(progress))

@@ -69,6 +69,7 @@ type Set struct {
 	rerouted  chan struct{}            // see nextRoute; nil if nothing waits for it
 
 	marks map[entry.Database]*placement.Marks
+	keys  placement.Keys // of the present stream
 	risk  risk
 
 	judge      verdict.Judge
@@ -181,6 +182,7 @@ func (set *Set) Run(ctx context.Context, member *cluster.Member) error {
 	})
 	if witness {
 		g.Go(func() error { return set.learnPlacements(ctx) })
+		g.Go(func() error { return set.learnAdmissions(ctx) })
 	}
 	return g.Wait()
 }
@@ -307,13 +309,14 @@ func (set *Set) OneLog(schema, other string) bool {
 // learnPlacement takes in an entry about a shard, from main's log or from the shard's own.
 // The caller holds mu.
 func (set *Set) learnPlacement(slot paxosgroup.Slot, p *entry.Placement) {
+	if p.Step == entry.Needs { // only replay reads it
+		return
+	}
 	s := set.named(p.Shard)
 	if s == nil {
 		s = set.include(cluster.ShardRecord{Name: p.Shard, Number: p.Number, Schemas: p.Schemas, Leader: p.Leader, Members: p.Members})
 	}
-	if s.placed.Redefines(uint64(slot), p) {
-		s.placed.Schemas, s.placed.Leader = p.Schemas, p.Leader
-	}
+	s.placed.Define(slot, p)
 	if set.Directory().Learn(s, slot, p) {
 		s.role.opened = opening{}
 	}

@@ -36,6 +36,9 @@ type Shard struct {
 
 	placed   cluster.ShardRecord // of a secondary shard: where its commits are ordered
 	recorded paxosgroup.Slot     // the decision about that which the database has recorded
+	joins    joinState
+
+	joinInDoubt paxosgroup.Ballot // of main: the last term in which a join was proposed with an unknown outcome
 
 	incarnation paxosgroup.Incarnation // that view, role and account describe
 	view        logView

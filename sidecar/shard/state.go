@@ -9,6 +9,7 @@ import (
 	"quorate/replication/entry"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/cluster/ledger"
+	"quorate/sidecar/cluster/placement"
 	"quorate/sidecar/cluster/role"
 	"quorate/sidecar/shard/pacing"
 	"quorate/sidecar/status/admin"
@@ -43,6 +44,9 @@ func (s *Shard) enter(to State, from ...State) bool {
 type roleState struct {
 	state       State
 	applied     paxosgroup.Slot
+	applying    paxosgroup.Slot   // the last slot of the newest batch that replay has begun
+	awaits      paxosgroup.Slot   // of main's log: replay has last had to wait for it,
+	needed      paxosgroup.Slot   // and has last seen that the database shows it
 	catchUp     pacing.CatchUp    // how long replay needs for the rest
 	asked       paxosgroup.Slot   // up to here something waits, or has waited, for replay
 	durable     paxosgroup.Slot   // everything up to here is on disk in this database, with no large transaction cut in two
@@ -117,6 +121,9 @@ func (s *Shard) Account() *ledger.Account { return &s.account }
 
 // Placement returns where the commits of a secondary shard are ordered.
 func (s *Shard) Placement() cluster.ShardRecord { return s.placed }
+
+// Refers reports whether the shard may have foreign keys to main.
+func (s *Shard) Refers() bool { return s.placed.Refers }
 
 // Session returns the shard's session with PostgreSQL; nil if it has none.
 func (s *Shard) Session() *Session { return s.session }
@@ -200,10 +207,18 @@ func (s *Shard) proposalRefused(term paxosgroup.Ballot) {
 	}
 }
 
+// withhold records that a captured commit is not proposed. The stream starts over if this region
+// opens another term with no other region's term in between, or goes on in this one.
+func (s *Shard) withhold(term paxosgroup.Ballot) {
+	s.account.Unproposed = true
+	s.proposalRefused(term)
+}
+
 // StartOver begins a new stream of commits, which sends again all that was not confirmed. A term
 // that waited for that begins to propose.
 func (s *Shard) StartOver() {
 	s.account.StartOver()
+	s.set.keys = placement.Keys{}
 	s.gathered.clear()
 	s.view.sending = sending{}
 	if !s.role.restart.IsZero() && s.role.restart == s.view.term.ballot && s.view.term.incarnation == s.database.Incarnation() {

@@ -53,10 +53,10 @@ func (se *Session) EmptyUnlogged(ctx context.Context) (shut bool, err error) {
 }
 
 // openedElsewhere reports whether another region's entry in the log of a secondary shard begins
-// its writes after an unfold. Replay then empties the unlogged tables, which have rows where main is
+// its writes after an unfold or a join. Replay then empties the unlogged tables, which have rows where main is
 // led. Earlier versions skipped such entries, so one may be read again after the writes came back.
 func (se *Session) openedElsewhere(p *entry.Placement) bool {
 	se.mu.Lock()
 	defer se.mu.Unlock()
-	return p.Step == entry.Opened && se.shard.Apart() && !se.shard.NoForeignTermSinceOpen()
+	return (p.Step == entry.Opened || p.Step == entry.Admitted) && se.shard.Apart() && !se.shard.NoForeignTermSinceOpen()
 }

@@ -3,12 +3,23 @@
 
 -- joinable lists the relations that this is about, with their shards. A null shard is main.
 CREATE OR REPLACE VIEW quorate.joinable AS
-    SELECT c.oid, c.relkind, (SELECT s.name FROM quorate.shard s WHERE n.nspname = ANY (s.schemas) LIMIT 1) AS shard
+    SELECT c.oid, c.relkind, coalesce((SELECT s.name FROM quorate.shard s WHERE n.nspname = ANY (s.schemas) LIMIT 1),
+                                      (SELECT j.shard FROM quorate.joining j WHERE n.nspname = j.schema::pg_catalog.name LIMIT 1)) AS shard
       FROM pg_catalog.pg_class c, LATERAL (SELECT n.nspname FROM pg_catalog.pg_namespace n WHERE n.oid = c.relnamespace OFFSET 0) n
      WHERE c.relkind IN ('r', 'p', 'S', 'm') AND c.relpersistence <> 't' AND n.nspname NOT IN ('pg_catalog', 'information_schema', 'quorate');
 
 CREATE OR REPLACE FUNCTION quorate.all_relations() RETURNS oid[]
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$ SELECT ARRAY(SELECT j.oid FROM quorate.joinable j) $$;
+
+-- relations_in returns those of some schemas, and reads no others.
+CREATE OR REPLACE FUNCTION quorate.relations_in(schemas text[]) RETURNS oid[]
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+BEGIN
+    RETURN ARRAY(SELECT c.oid FROM unnest(schemas) s, LATERAL (
+                        SELECT d.objid FROM pg_depend d WHERE d.refclassid = 'pg_namespace'::regclass AND d.refobjid = to_regnamespace(quote_ident(s))
+                           AND d.classid IS NOT DISTINCT FROM 'pg_class'::regclass OFFSET 0) d,
+                        LATERAL (SELECT c.oid FROM pg_class c WHERE c.oid = d.objid AND c.relkind IN ('r', 'p', 'S', 'm', 'f') OFFSET 0) c);
+END $$;
 
 -- declared_key returns a foreign key as the application has declared it. PostgreSQL derives others from it for partitions.
 CREATE OR REPLACE FUNCTION quorate.declared_key(key oid) RETURNS oid
@@ -88,9 +99,12 @@ BEGIN
         SELECT quorate.declared_key(j.key) AS key, j.what, j.one, a.shard, j.other, b.shard AS other_shard
           FROM joined j, LATERAL (SELECT * FROM quorate.joinable a WHERE a.oid = j.one OFFSET 0) a, LATERAL (SELECT * FROM quorate.joinable b WHERE b.oid = j.other OFFSET 0) b
          WHERE j.one <> j.other AND a.shard IS DISTINCT FROM b.shard),
-    staying AS MATERIALIZED (SELECT k.key FROM (SELECT DISTINCT c.key FROM crossed c WHERE c.key IS NOT NULL OFFSET 0) k WHERE quorate.stays_in_shards(k.key))
+    keys AS MATERIALIZED (
+        SELECT k.key, (SELECT d.confrelid FROM pg_constraint d WHERE d.oid = k.key LIMIT 1) AS parent FROM (SELECT DISTINCT c.key FROM crossed c WHERE c.key IS NOT NULL OFFSET 0) k),
+    shared AS MATERIALIZED (SELECT k.parent FROM (SELECT DISTINCT k.parent FROM keys k OFFSET 0) k WHERE quorate.is_shared(k.parent)), -- see parent_keys.sql
+    staying AS MATERIALIZED (SELECT k.key FROM keys k WHERE CASE WHEN k.parent IN (SELECT s.parent FROM shared s) THEN true ELSE quorate.stays_in_shards(k.key) END)
     SELECT DISTINCT coalesce(c.what, (SELECT 'foreign key ' || k.conname FROM pg_constraint k WHERE k.oid = c.key LIMIT 1)), c.one::regclass, c.shard, c.other::regclass, c.other_shard
-      FROM crossed c WHERE NOT EXISTS (SELECT FROM staying s WHERE s.key = c.key)
+      FROM crossed c WHERE c.key IS NULL OR c.key NOT IN (SELECT s.key FROM staying s)
     UNION ALL
     -- An unlogged sequence writes no WAL, so nothing stops a transaction that only draws from it in another shard's region. That is
     -- how one is used that no column owns. So it joins its shard with all others.

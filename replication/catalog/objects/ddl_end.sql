@@ -238,6 +238,8 @@ LANGUAGE plpgsql AS $$
 BEGIN
     IF own_log IS NULL AND NOT quorate.is_open() THEN
         PERFORM quorate.refuse_ddl(tag);
+    ELSIF current_setting('quorate.wrote', true) <> '' THEN -- beside shards
+        PERFORM quorate.vet_parents(tag, text_of);
     END IF;
     IF derives OR tag IN ('CREATE FUNCTION', 'ALTER FUNCTION', 'ALTER ROUTINE', 'CREATE PROCEDURE', 'ALTER PROCEDURE', 'CREATE OPERATOR', 'CREATE VIEW', 'ALTER VIEW', 'ALTER DOMAIN') THEN
         PERFORM quorate.refuse_custom_settings(tag);

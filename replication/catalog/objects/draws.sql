@@ -31,7 +31,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
                   WHERE d.refclassid = 'pg_namespace'::regclass AND d.refobjid = 'quorate'::regnamespace AND d.classid = 'pg_class'::regclass ORDER BY 1 DESC)
 $$;
 
--- make_present_shard_of creates a function that names the shard of a schema, or '' for main. It has quorate.shard in its text, because
+-- make_present_shard_of creates a function that names the shard of a schema, or '' for main, as quorate.shard_of does. It has quorate.shard in its text, because
 -- a transaction that keeps its snapshot sees that table as it was, and functions as they are.
 CREATE OR REPLACE FUNCTION quorate.make_present_shard_of() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $make$
@@ -40,7 +40,8 @@ BEGIN
     PERFORM quorate.ensure_function('quorate.present_shard_of(text)',
             format('CREATE OR REPLACE FUNCTION quorate.present_shard_of(schema text) RETURNS text LANGUAGE sql STABLE AS $map$%s$map$', due.body))
        FROM (SELECT format($$SELECT coalesce(%L::pg_catalog.jsonb OPERATOR(pg_catalog.->>) schema, '')$$,
-                           replace(coalesce(jsonb_object_agg(n.name, s.name), '{}')::text, '$', E'\\u0024')) -- no name ends the quotation
+                           replace((coalesce(jsonb_object_agg(n.name, s.name), '{}') -- No name ends the quotation.
+                               || (SELECT coalesce(jsonb_object_agg(j.schema, j.shard || ' (joining)'), '{}') FROM quorate.joining j))::text, '$', E'\\u0024'))
                FROM quorate.shard s, unnest(s.schemas) n (name)) due (body)
       WHERE NOT EXISTS (SELECT FROM pg_proc p WHERE p.oid = to_regprocedure('quorate.present_shard_of(text)') AND p.prosrc = due.body);
 END $make$;
@@ -240,7 +241,7 @@ DECLARE
     drawn record;
 BEGIN
     FOR drawn IN SELECT l.relation::regclass AS sequence, l.relpersistence IS DISTINCT FROM 'u' AS logged, coalesce(s.name, quorate.shard()) AS shard,
-                        quorate.keeps_snapshot() AND coalesce(s.name, '') <> quorate.present_shard_of(o.object_names[1]) AS moved
+                        coalesce(s.name, '') <> quorate.present_shard_of(o.object_names[1]) AS moved
                    FROM (SELECT l.relation, c.relpersistence
                            FROM pg_lock_status() l LEFT JOIN LATERAL (SELECT c.relkind, c.relpersistence FROM pg_class c WHERE c.oid = l.relation OFFSET 0) c ON true
                           WHERE l.pid = pg_backend_pid() AND l.mode = 'RowExclusiveLock' AND l.relation <> ALL (quorate.own_sequences())

@@ -9,6 +9,13 @@ CREATE TABLE IF NOT EXISTS quorate.shard (
     fence   oid NOT NULL             -- the function behind the fence of its tables
 );
 
+-- joining lists the schemas that are on their way from main to a shard: see joins.sql.
+CREATE TABLE IF NOT EXISTS quorate.joining (
+    schema text PRIMARY KEY,
+    shard  text NOT NULL,
+    slot   bigint -- of the join in main's log; null while this region has only proposed it
+);
+
 -- live_shard leaves out the dropped ones, which keep their rows, but are folded and have no schemas. To replace it would wait for writers.
 DO $$ BEGIN
     IF pg_catalog.to_regclass('quorate.live_shard') IS NULL THEN
@@ -284,7 +291,7 @@ CREATE OR REPLACE VIEW quorate.unfenced AS
                         WHERE t.tgrelid = c.oid AND t.tgname = 'quorate_fence' AND t.tgenabled = 'A' AND t.tgisinternal
                           AND (t.tgfoid = pg_catalog.to_regprocedure('quorate_fence.fence()')
                             OR t.tgfoid IN (SELECT s.fence FROM quorate.shard s)
-                            OR t.tgfoid = pg_catalog.to_regprocedure('quorate_fence.parent()')));
+                            OR t.tgfoid IN (pg_catalog.to_regprocedure('quorate_fence.parent()'), pg_catalog.to_regprocedure('quorate_fence.closed()'))));
 
 -- add_trigger writes an internal trigger to the catalogs. A session notices it when the row of
 -- the table in pg_class is written.
@@ -319,10 +326,11 @@ BEGIN
     SELECT t.tgfoid, t.tgenabled = 'A' AND t.tgisinternal, t.tgnargs > 0 INTO fence, whole, marked FROM pg_trigger t WHERE t.tgrelid = relation AND t.tgname = 'quorate_fence';
     PERFORM quorate.fit_brake(relation, fence IS NULL);
     IF fence IS NULL THEN -- only an unreported table appears in a shard that has a log of its own
-        function := coalesce((SELECT s.fence FROM quorate.shard s JOIN pg_namespace n ON n.nspname = ANY (s.schemas) JOIN pg_class c ON c.relnamespace = n.oid
+        function := coalesce((SELECT CASE quorate.present_shard_of(n.nspname::text) WHEN s.name THEN s.fence ELSE to_regprocedure('quorate_fence.closed()')::oid END
+                                FROM quorate.shard s JOIN pg_namespace n ON n.nspname = ANY (s.schemas) JOIN pg_class c ON c.relnamespace = n.oid
                                WHERE s.apart AND c.oid = relation), function);
     ELSIF fence <> function THEN
-        IF fence = ANY (ARRAY(SELECT s.fence FROM quorate.shard s UNION ALL SELECT to_regprocedure('quorate_fence.parent()'))) THEN
+        IF fence = ANY (ARRAY(SELECT s.fence FROM quorate.shard s UNION ALL SELECT to_regprocedure(f) FROM unnest('{quorate_fence.parent(),quorate_fence.closed()}'::text[]) f)) THEN
             function := fence; -- see quorate.place_fences
         END IF;
     END IF;
@@ -386,7 +394,7 @@ END $$;
 
 -- is_hidden_trigger reports whether a name is that of a trigger which Quorate gives the application's tables.
 CREATE OR REPLACE FUNCTION quorate.is_hidden_trigger(name name) RETURNS boolean
-LANGUAGE sql IMMUTABLE RETURN name ~ '^quorate_(?:fence|row|brake|generated(?:_old|_proved|_all)?|hashed_[0-9]+)$';
+LANGUAGE sql IMMUTABLE RETURN name ~ '^quorate_(?:fence|row|brake|generated(?:_old|_proved|_all)?|hashed_[0-9]+)$|^Quorate_(?:parent|added|key)_[0-9_]+$';
 
 -- loosen lets the owner of a table who is no superuser run ALTER TABLE … DISABLE
 -- TRIGGER ALL, which PostgreSQL refuses if a trigger is marked internal. The fence
@@ -495,7 +503,7 @@ BEGIN
     RETURN CASE WHEN NOT quorate.says(current_query(), '\m(copy|insert\s+into)\s+quorate\.') THEN NEW END;
 END $$;
 SELECT quorate.guard_rows('quorate.open');
-SELECT quorate.guard_by(t, 'quorate.admit_ours()') FROM unnest('{quorate.shard,quorate.owned,quorate.index_build,quorate.log_batch}'::regclass[]) t;
+SELECT quorate.guard_by(t, 'quorate.admit_ours()') FROM unnest('{quorate.shard,quorate.joining,quorate.owned,quorate.index_build,quorate.log_batch}'::regclass[]) t;
 
 -- open_fence and close_fence are the only ways to move a fence. Both take a ballot, and
 -- return false if they find a newer one. They accept an equal ballot, because equal

@@ -5,8 +5,9 @@
 -- public_functions names the functions of schema quorate that every role may call. A function needs that if the manual has
 -- it, or if the fence, an event trigger or a wrapper calls it with the client's rights. Release 0.9 relies on the others.
 CREATE OR REPLACE FUNCTION quorate.public_functions() RETURNS name[] LANGUAGE sql IMMUTABLE RETURN '{
-    applied_slot, leader, outcome, read_after, shard_of, trace, transaction_id,
+    applied_slot, leader, orphan_queries, outcome, read_after, shard_of, trace, transaction_id,
     committed_in, log_complete, log_named, log_of, namesakes, parse_transaction_id, shard,
+    await_parents, note_keys,
     announce, announces, check_fence, commit_early, enter, gate, mark_truncated, may_tag, pass, pause, quick_announce, quick_enter, quick_tag,
     refuse, refuse_second, send_tag, started, stays_here, tell_gateway, tell_id, tell_session, unmute,
     begin_own, ddl_drop, ddl_start, drop_own, is_bookkeeping, is_further, is_open, is_replay, is_sidecar, has_origin, keep_fence, loosen, may_be_own, note_dropped_owned, note_names, note_rewrite,

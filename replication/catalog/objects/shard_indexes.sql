@@ -96,7 +96,7 @@ BEGIN
     IF NOT FOUND THEN
         RETURN;
     END IF;
-    PERFORM quorate.enter(ours.name, tag);
+    PERFORM quorate.enter(ours.name, tag), quorate.await_joins(tag, ours.name);
     IF quorate.is_unreported(named) THEN
         PERFORM quorate.send_relations(false, false);
     END IF;
@@ -155,7 +155,7 @@ BEGIN
                 HINT = format('SET search_path = %s, and try again.', (SELECT string_agg(quote_ident(n), ', ') FROM unnest(ours.schemas) n));
         END IF;
     END IF;
-    PERFORM quorate.enter(ours.name, tag);
+    PERFORM quorate.enter(ours.name, tag), quorate.await_joins(tag, ours.name);
     RETURN true;
 END $$;
 
@@ -179,7 +179,7 @@ BEGIN
     IF FOUND THEN
         PERFORM quorate.refuse_apart(tag, name, ours.name);
     END IF;
-    PERFORM quorate.enter(ours.name, tag);
+    PERFORM quorate.enter(ours.name, tag), quorate.await_joins(tag, ours.name);
     RETURN true;
 END $$;
 

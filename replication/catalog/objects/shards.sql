@@ -10,10 +10,12 @@ BEGIN
     RETURN coalesce((SELECT s.name FROM quorate.shard s WHERE s.name = log_of.shard AND s.apart), quorate.shard());
 END $$;
 
--- shard_of names the shard that a table belongs to.
+-- shard_of names the shard that a table belongs to. On its way to a shard it gets a name that no gate has.
 CREATE OR REPLACE FUNCTION quorate.shard_of(relation regclass) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT coalesce((SELECT s.name FROM quorate.shard s JOIN pg_class c ON c.oid = relation
+    SELECT coalesce((SELECT j.shard || ' (joining)' FROM quorate.joining j JOIN pg_class c ON c.oid = relation
+                       JOIN pg_namespace n ON n.oid = c.relnamespace AND n.nspname = j.schema::name),
+                    (SELECT s.name FROM quorate.shard s JOIN pg_class c ON c.oid = relation
                        JOIN pg_namespace n ON n.oid = c.relnamespace AND n.nspname = ANY (s.schemas)), quorate.shard())
 $$;
 
@@ -326,6 +328,7 @@ BEGIN
         SELECT t.tgrelid, t.oid, CASE WHEN n.nspname = ANY (ours.schemas) THEN ours.fence ELSE 'quorate_fence.fence()'::regprocedure END
           FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid JOIN pg_namespace n ON n.oid = c.relnamespace
          WHERE t.tgname = 'quorate_fence' AND (n.nspname = ANY (ours.schemas)) <> (t.tgfoid = ours.fence) AND t.tgfoid <> 'quorate_fence.parent()'::regprocedure
+           AND t.tgfoid <> 'quorate_fence.closed()'::regprocedure -- see quorate.open_closed
          ORDER BY c.oid
     LOOP
         EXECUTE format('LOCK TABLE ONLY %s IN SHARE ROW EXCLUSIVE MODE', relation::regclass);
@@ -352,7 +355,7 @@ BEGIN
     IF FOUND THEN
         PERFORM quorate.make_gate(shard, number), quorate.make_tell_id(), quorate.make_fence(), quorate.make_present_shard_of();
         IF was_apart THEN
-            PERFORM quorate.place_fences(shard);
+            PERFORM quorate.place_fences(shard), quorate.place_keys(shard);
         ELSE
             PERFORM quorate.place_parts(quorate.all_parts());
         END IF;
@@ -371,8 +374,13 @@ BEGIN
         -- Replay records the newest that the sidecar has learned: the shard that a schema has left may follow later.
         UPDATE quorate.shard s SET schemas = ARRAY(SELECT n FROM unnest(s.schemas) n WHERE n <> ALL (place_shard.schemas))
          WHERE s.name <> place_shard.shard AND s.schemas && place_shard.schemas;
+        DELETE FROM quorate.joining j WHERE j.shard = place_shard.shard AND j.slot IS NOT NULL OR j.schema = ANY (place_shard.schemas);
+        PERFORM quorate.open_closed();
     END IF;
     PERFORM quorate.make_tell_id(), quorate.make_fence(), quorate.make_present_shard_of(), quorate.place_fences(shard), quorate.note_sequence_change();
+    IF apart OR coalesce(schemas, '{}') = '{}' THEN -- a folded shard needs no triggers for its keys, and a dropped one must not keep any
+        PERFORM quorate.place_keys(shard);
+    END IF;
 END $$;
 
 -- move_gate opens a shard's gate for a log or, without one, closes it. Like open_fence
@@ -462,13 +470,14 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
       FROM quorate.shard s JOIN pg_namespace n ON n.nspname = ANY (s.schemas)
 $$;
 
--- built lists what relations are built on: their columns, defaults, constraints and indexes.
+-- built lists what relations are built on: their columns, defaults, constraints and indexes. It leaves the parents of keys to quorate.vet_parents.
 CREATE OR REPLACE VIEW quorate.built AS
     SELECT q.refclassid AS classid, q.refobjid AS objid, n.nspname AS schema, c.relkind AS kind
       FROM pg_catalog.pg_depend q LEFT JOIN pg_catalog.pg_attrdef f ON q.classid = 'pg_catalog.pg_attrdef'::regclass AND f.oid = q.objid
       LEFT JOIN pg_catalog.pg_constraint k ON q.classid = 'pg_catalog.pg_constraint'::regclass AND k.oid = q.objid
       JOIN pg_catalog.pg_class c ON c.oid = coalesce(f.adrelid, k.conrelid, CASE q.classid WHEN 'pg_catalog.pg_class'::regclass THEN q.objid END)
-      JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace;
+      JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+     WHERE k.contype IS DISTINCT FROM 'f' OR q.refclassid <> 'pg_catalog.pg_class'::regclass;
 
 -- shards_built_on lists the shards beside main whose relations are built on some objects, however indirectly: through the types
 -- that contain a type, and through the functions, operators, defaults and constraints that call a function.
@@ -543,6 +552,7 @@ BEGIN
         PERFORM quorate.enter(quorate.shard(), tag);
         RETURN;
     END IF;
+    PERFORM quorate.await_joins(tag, NULL);
     IF tag = 'ALTER SCHEMA' THEN
         SELECT s.name INTO reached FROM pg_event_trigger_ddl_commands() d JOIN pg_namespace n ON n.oid = d.objid
           JOIN quorate.shard s ON n.nspname <> ALL (s.schemas) AND EXISTS (SELECT FROM pg_class c JOIN pg_trigger t ON t.tgrelid = c.oid AND t.tgfoid = s.fence WHERE c.relnamespace = n.oid) LIMIT 1;
@@ -579,6 +589,7 @@ BEGIN
        OR NOT EXISTS (SELECT FROM pg_event_trigger_dropped_objects() d WHERE NOT d.is_temporary AND NOT coalesce(d.schema_name = 'pg_temp', d.object_identity ~ '\mpg_temp\.')) THEN
         RETURN;
     END IF;
+    PERFORM quorate.await_joins(tag, NULL);
     FOR reached IN SELECT r.shard, r.apart, min(r.object) AS object FROM (
         SELECT s.name, s.apart, d.object_identity FROM pg_event_trigger_dropped_objects() d JOIN quorate.shard s
             ON (d.schema_name = ANY (s.schemas) OR d.address_names[1] = ANY (s.schemas)) AND NOT d.is_temporary AND (d.object_type <> 'rule' OR d.object_name IS DISTINCT FROM '_RETURN')

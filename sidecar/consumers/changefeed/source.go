@@ -47,6 +47,9 @@ func (s source) Read(ctx context.Context, from uint64) (feed.Batch, error) {
 		item := feed.Item{Slot: uint64(e.Slot), Region: e.Entry.Region, Incarnation: uint64(e.Entry.Incarnation), Payload: e.Payload}
 		switch e.Payload.Type {
 		case entry.TypePlacement:
+			if e.Payload.Placement.Step.AboutKeys() {
+				continue
+			}
 		case entry.TypeTransaction:
 			item.Trace = s.shard.Commits().TraceContext(&e)
 		case entry.TypeCommit:

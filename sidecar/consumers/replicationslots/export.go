@@ -137,7 +137,7 @@ func (s *Service) tryExport(ctx context.Context, db entry.Database, of *shard.Sh
 		}
 	}()
 	placed := of.Snapshot().Placement.Record
-	if placed.Apart && (placed.Opened != placed.Decided || placed.Closed) {
+	if placed.Apart && (placed.Opened != placed.Decided || placed.Closed || len(placed.Unadmitted()) > 0) {
 		return nil, errMoving
 	}
 	image, err := s.cfg.Snapshots.Open(ctx)
@@ -149,7 +149,7 @@ func (s *Service) tryExport(ctx context.Context, db entry.Database, of *shard.Sh
 			image.Release()
 		}
 	}()
-	if of.Snapshot().Placement.Record != placed {
+	if now := of.Snapshot().Placement; now.Decided != placed.Decided || now.Gate != placed.Gate || now.Joins.Last() != placed.Joins.Last() {
 		return nil, errMoving
 	}
 	slots, err := seeding.SlotsOf(&snapshot.Rows{Slot: image.Slot, Shards: image.Shards})

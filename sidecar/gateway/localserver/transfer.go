@@ -21,13 +21,18 @@ type transfer struct {
 }
 
 func (h *Server) newTransfer(shard, to string) *transfer {
-	t := &transfer{local: h, clients: &h.clients, shard: shard, notice: routing.Notice{To: to}, concerned: h.leaders.InMain}
-	if shard != routing.MainShard {
-		schemas := h.leaders.Joined().Schemas(shard)
-		t.notice.Shard, t.notice.Schemas = shard, schemas
-		t.concerned = func(p routing.Place) bool { return p == (routing.Place{}) || p.Within(shard, schemas) }
+	if shard == routing.MainShard {
+		return &transfer{local: h, clients: &h.clients, shard: shard, notice: routing.Notice{To: to}, concerned: h.leaders.InMain}
 	}
-	return t
+	return h.transferOf(shard, h.leaders.Joined().Schemas(shard), to)
+}
+
+// transferOf returns a transfer of the sessions that name a shard beside main, or belong to one of some schemas.
+func (h *Server) transferOf(shard string, schemas []string, to string) *transfer {
+	return &transfer{
+		local: h, clients: &h.clients, shard: shard, notice: routing.Notice{To: to, Shard: shard, Schemas: schemas},
+		concerned: func(p routing.Place) bool { return p == (routing.Place{}) || p.Within(shard, schemas) },
+	}
 }
 
 // Hold prepares the clients of all gateways for a region that takes over a shard's writes:
@@ -36,12 +41,23 @@ func (h *Server) newTransfer(shard, to string) *transfer {
 // none. Call release with whether this region takes the writes afterwards.
 func (h *Server) Hold(ctx context.Context, shard, to string) (since time.Time, release func(stays bool)) {
 	t := h.newTransfer(shard, to)
+	return t.begin(ctx), t.release
+}
+
+// HoldSchemas is Hold for the clients whose schema is about to join a shard.
+func (h *Server) HoldSchemas(ctx context.Context, shard string, schemas []string, to string) (release func(stays bool)) {
+	t := h.transferOf(routing.JoiningShard(shard), schemas, to)
+	t.begin(ctx)
+	return t.release
+}
+
+func (t *transfer) begin(ctx context.Context) (since time.Time) {
 	t.prepare(ctx)
 	since = t.hold(ctx, nil)
-	if to != h.region {
-		t.clients.freeze(shard)
+	if t.notice.To != t.local.region {
+		t.clients.freeze(t.shard)
 	}
-	return since, t.release
+	return since
 }
 
 // Overdue lists the server processes of the clients for which Hold has not waited.

@@ -29,6 +29,8 @@ type Shards interface {
 	Names() (names []string, changed <-chan struct{})
 	// Schemas lists the schemas of a shard beside main.
 	Schemas(shard string) []string
+	// Joining lists those that are on their way from main to a shard. Schemas leaves them out.
+	Joining(shard string) []string
 	// Folded reports whether a shard beside main is led where main is.
 	Folded(shard string) bool
 	// Leader returns the region that leads a shard, as far as known. One of the channels is

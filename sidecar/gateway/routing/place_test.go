@@ -16,6 +16,7 @@ func (n fewShards) Names() ([]string, <-chan struct{}) {
 	return slices.AppendSeq([]string{MainShard}, maps.Keys(n.schemas)), nil
 }
 
+func (fewShards) Joining(string) []string         { return nil }
 func (n fewShards) Schemas(shard string) []string { return []string{n.schemas[shard]} }
 
 // A start-up packet leads to the shard that it names, or that has a schema of its search_path.

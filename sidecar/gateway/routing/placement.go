@@ -20,6 +20,9 @@ type Placement struct {
 	changed         <-chan struct{}
 }
 
+// JoiningShard stands for the log of the schemas that are joining a shard. No session is in it, so each one waits before it reads them.
+func JoiningShard(shard string) string { return shard + " (joining)" }
+
 // LogOf names the shard whose log orders the commits in a schema.
 func (p *Placement) LogOf(schema string) string { return cmp.Or(p.schemas[schema], MainShard) }
 
@@ -28,7 +31,7 @@ func (p *Placement) LogAt(at Place) string {
 	if at.Shard != "" {
 		return cmp.Or(p.shards[at.Shard], MainShard)
 	}
-	return p.LogOf(at.Schema)
+	return cmp.Or(p.shards[p.schemas[at.Schema]], MainShard)
 }
 
 // Changed returns a channel that is closed when there may be a newer one.
@@ -65,6 +68,10 @@ func (l *Leaders) Placement() *Placement {
 			p.schemas[schema] = name
 		}
 		fmt.Fprintf(digest, "%q %q", name, schemas)
+		for _, schema := range shards.Joining(name) {
+			p.schemas[schema] = JoiningShard(name)
+			fmt.Fprintf(digest, " %q", schema)
+		}
 	}
 	if p.Digest = digest.Sum64(); last != nil {
 		p.Begun = last.Begun

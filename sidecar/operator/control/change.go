@@ -130,7 +130,7 @@ func (p *Placer) movedSchemas(r *controlpb.ChangeRequest) []string {
 	return nil
 }
 
-// change folds the shards concerned, logs their new definitions, and unfolds those that were apart.
+// change folds the shards concerned, logs their new definitions, and unfolds those that were apart. Schemas of main join a shard without that.
 func (p *Placer) change(ctx context.Context, r *controlpb.ChangeRequest, say report) error {
 	if !p.changing.TryLock() {
 		return errors.New("another command is changing shards: run this one again when that has ended")
@@ -160,6 +160,11 @@ func (p *Placer) change(ctx context.Context, r *controlpb.ChangeRequest, say rep
 		}
 		if x.Snapshot().Apart {
 			apart = append(apart, x)
+		}
+	}
+	if schemas := p.joining(changes); len(schemas) > 0 && len(apart) == 1 {
+		if joined, err := p.join(ctx, apart[0], schemas, r.DryRun, say); joined {
+			return err
 		}
 	}
 	if err := p.main.CheckRedefinition(ctx, changes); err != nil {

@@ -19,6 +19,7 @@ import (
 	"quorate/sidecar/consumers/replicationslots"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/operator/recovery/merge"
+	"quorate/sidecar/status/admin"
 )
 
 // decision is what an attempt tells each survivor to prepare.
@@ -164,6 +165,9 @@ func nextIdentity(id *cluster.Identity, hasDatabase bool, d *decision, abandoned
 	for _, g := range slices.Sorted(maps.Keys(d.Shards)) {
 		if s := d.Plan.Shard(g); s != nil && !s.Unmade {
 			next.Recovered.Ends[d.Shards[g]] = s.End
+			if s.Orphaned || awaitsDoubt(id, d.Shards[g]) {
+				next.Recovered.Orphaned = append(next.Recovered.Orphaned, d.Shards[g])
+			}
 		}
 	}
 	if hasDatabase && !slices.Contains(d.Plan.Databases, id.Region) {
@@ -190,4 +194,10 @@ func nextIdentity(id *cluster.Identity, hasDatabase bool, d *decision, abandoned
 		next.ReplicationSlots = replicationslots.Unknown
 	}
 	return &next, nil
+}
+
+// awaitsDoubt reports whether an earlier recovery has found a shard orphaned, and no leader has marked its keys since.
+func awaitsDoubt(id *cluster.Identity, shard string) bool {
+	before, record := id.Recovered, id.Shard(shard)
+	return before != nil && record != nil && slices.Contains(before.Orphaned, shard) && record.Doubted <= before.Ends[admin.MainShard]
 }

@@ -11,6 +11,7 @@ import (
 
 	"quorate/backup"
 	"quorate/paxosgroup"
+	"quorate/replication/sqltext"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/operator/recovery/merge"
@@ -279,7 +280,7 @@ func (p *plan) summarize(reports []*report) {
 		if !shard.Unmade {
 			s.Shards = append(s.Shards, Shard{
 				Name: p.Shards[shard.Group], Slot: uint64(shard.End), Committed: shard.Committed, Uncertain: shard.Uncertain,
-				FromStore: p.fromStore(shard), GivenUp: uint64(max(shard.Held, shard.End) - shard.End),
+				FromStore: p.fromStore(shard), GivenUp: uint64(max(shard.Held, shard.End) - shard.End), Orphans: orphanQuery(shard, p.Shards[shard.Group]),
 			})
 		}
 	}
@@ -298,4 +299,12 @@ func (p *plan) deposed(reports []*report) string {
 		}
 	}
 	return strings.Join(p.Plan.Databases, ", ")
+}
+
+// orphanQuery returns a command for psql that lists a shard's rows whose parents main has lost; empty if there can be none.
+func orphanQuery(shard *merge.Shard, name string) string {
+	if !shard.Orphaned {
+		return ""
+	}
+	return fmt.Sprintf(`SELECT quorate.orphan_queries(%s) \gexec`, sqltext.Literal(name))
 }

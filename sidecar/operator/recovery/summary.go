@@ -75,6 +75,8 @@ type Shard struct {
 	Uncertain int       `json:"uncertain"`          // transactions that stay, and may not have been acknowledged
 	FromStore uint64    `json:"from_store"`         // slots
 	GivenUp   uint64    `json:"given_up"`           // slots after Slot, up to the last that a survivor holds
+	// Orphans is a command for psql that lists the rows whose parents main has lost; empty: there are none.
+	Orphans string `json:"orphans,omitempty"`
 }
 
 func (s *Summary) clusterID() (uint64, error) {
@@ -127,6 +129,9 @@ func (s *Summary) Kept() (lines []string) {
 		}
 		if shard.GivenUp > 0 {
 			lines = append(lines, fmt.Sprintf("  later entries, up to slot %d, are given up: they follow some that no survivor has", shard.Slot+shard.GivenUp))
+		}
+		if shard.Orphans != "" {
+			lines = append(lines, "  its rows may refer to rows that main has lost, so its foreign keys to main become NOT VALID; list these rows in psql afterwards:", "    "+shard.Orphans)
 		}
 	}
 	return lines

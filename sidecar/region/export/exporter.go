@@ -232,6 +232,9 @@ func (x *Exporter) FromLeader(ctx context.Context) (e *snapshot.Exported, err er
 			if slots[s], unknown = s.ImageSlot(); unknown != nil {
 				break
 			}
+			if !slices.Contains(followed, x.main) { // the receiver will not wait at entries that it lacks
+				slots[x.main] = max(slots[x.main], x.main.Whole(s.Needed()))
+			}
 		}
 		return true
 	})

@@ -76,7 +76,7 @@ func (st *Streams) open(ctx context.Context, d *Database, lane *capture.Lane) er
 	cfg.Handler, cfg.Session, cfg.Authentic, cfg.SameServer = lane, d.keeper.Session, d.authentic, d.reopener.Check
 	cfg.WantsSnapshot = func() { st.set.cfg.WantsSnapshot(d.ID) }
 	if !d.IsFirst() {
-		cfg.ApplicationName, cfg.OneLog, cfg.Torn, cfg.AppliedApart = d.Server.StreamName(), nil, nil, nil
+		cfg.ApplicationName, cfg.OneLog, cfg.Torn, cfg.AppliedApart, cfg.AddsKeys = d.Server.StreamName(), nil, nil, nil, nil
 	}
 	if d.keeper.Next() {
 		cfg.Pieces = lane

@@ -38,9 +38,7 @@ func (l *Image) learn(slot paxosgroup.Slot, p *entry.Placement) {
 		l.shards = append(l.shards, ShardImage{Record: cluster.ShardRecord{Name: p.Shard, Number: p.Number, Schemas: p.Schemas, Leader: p.Leader, Members: p.Members}})
 	}
 	r := &l.shards[i].Record
-	if r.Redefines(uint64(slot), p) {
-		r.Schemas, r.Leader = p.Schemas, p.Leader
-	}
+	r.Define(slot, p)
 	r.Learn(slot, p)
 }
 

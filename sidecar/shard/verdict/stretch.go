@@ -63,7 +63,9 @@ func (p *stretch) add(d *paxosgroup.Delivered) error {
 	}
 	switch payload.Type {
 	case entry.TypePlacement:
-		p.placed = d.Slot
+		if payload.Placement.Step.MovesShard() { // no other step changes which logs have commits
+			p.placed = d.Slot
+		}
 	case entry.TypeCommit:
 		p.commits = append(p.commits, payload.Attempt)
 	}

@@ -10,7 +10,7 @@
 //     unless its past is missing.
 //   - Past: a log ends before an entry whose past is missing. That is an opening above the chosen
 //     prefix, unless all slots between were accepted at its ballot or higher, or the holders are a quorum; or a placement that
-//     continues another log from a slot that is not kept.
+//     continues another log from a slot that is not kept. An entry Needs ends no log: it names the last slot that is kept instead.
 //   - Equal: all new logs have the same entries in the same slots, end at the same slots, and know
 //     them to be chosen. So every quorum of the new membership finds them.
 //   - A database is kept only if its new log continues it without a gap.

@@ -2,6 +2,7 @@ package merge
 
 import (
 	"errors"
+	"reflect"
 	"slices"
 	"testing"
 
@@ -68,7 +69,7 @@ func TestAMissingFoldTakesBackWhatFollowed(t *testing.T) {
 		t.Fatalf("logs end at %v; unmade: %t", got, p.Shard(4).Unmade)
 	}
 	eu, err := p.Revert(2, Placed{Record: placement.Record{Decided: 50, After: 40, Opened: 3, Gate: 2}})
-	if want := (placement.Record{Apart: true, Decided: 3, Opened: 3, Gate: 2}); err != nil || eu.Record != want {
+	if want := (placement.Record{Apart: true, Decided: 3, Opened: 3, Gate: 2}); err != nil || !reflect.DeepEqual(eu.Record, want) {
 		t.Errorf("the folded shard: %+v, %v", eu, err)
 	}
 	us, err := p.Revert(3, Placed{Record: placement.Record{Apart: true, Decided: 70, Opened: 70, Gate: 2}, Schemas: []string{"us", "ca"}})

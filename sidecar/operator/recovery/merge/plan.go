@@ -56,6 +56,8 @@ type Shard struct {
 	Placements []Placement
 	// Unmade: the entry that made the shard does not stay, and so neither does its log.
 	Unmade bool
+	// Orphaned: commits stay whose rows may refer to rows that main's log has lost.
+	Orphaned bool
 
 	tail    []paxosgroup.SlotEntry // above Chosen
 	commits []paxosgroup.Slot      // of the transactions in tail
@@ -97,6 +99,7 @@ func merge(holders []Holder, quorum bool) (*Plan, error) {
 	for _, s := range p.Shards {
 		s.Unmade = p.Shard(Main).Unmakes(uint32(s.Group))
 		s.Start, s.End = s.earliestBase(holders), max(s.Keep, ahead.Applied[s.Group])
+		s.Orphaned = !s.Unmade && s.needsBeyond(max(min(p.Shard(Main).Keep, p.Shard(Main).Chosen), ahead.Applied[Main]))
 		s.Uncertain, _ = slices.BinarySearch(s.commits, s.Keep+1)
 	}
 	for _, h := range holders {
@@ -205,7 +208,12 @@ func (p *Plan) endBeforeMissingPast(applied map[paxosgroup.GroupID]paxosgroup.Sl
 	for _, s := range p.Shards {
 		for _, x := range s.Placements {
 			other, step := Main, entry.Apart
-			if s.Group == Main {
+			switch {
+			case x.Step == entry.Needs: // acknowledged commits are worth more than their keys: see Orphaned
+				continue
+			case x.Step == entry.Admitted:
+				step = entry.Joined
+			case s.Group == Main:
 				other, step = paxosgroup.GroupID(x.Number), entry.Closed
 			}
 			if x.Slot <= s.Keep && paxosgroup.Slot(x.After) > applied[other] && !p.Shard(other).keeps(paxosgroup.Slot(x.After), step, x.Number) {
@@ -214,6 +222,14 @@ func (p *Plan) endBeforeMissingPast(applied map[paxosgroup.GroupID]paxosgroup.Sl
 		}
 	}
 	return shortened
+}
+
+// needsBeyond reports whether an entry Needs stays that names a later slot of main's log. Above the chosen prefix the
+// survivors may hold other entries than the shard's leader had.
+func (s *Shard) needsBeyond(certain paxosgroup.Slot) bool {
+	return slices.ContainsFunc(s.Placements, func(x Placement) bool {
+		return x.Step == entry.Needs && x.Slot <= s.Keep && paxosgroup.Slot(x.After) > certain
+	})
 }
 
 // keeps reports whether the step of a shard's placement that was chosen in a slot stays.

@@ -8,9 +8,10 @@ import (
 )
 
 // Writer writes one survivor's new log of one group: the same slots, the new members from its base
-// on, and no entry that names the old ones.
+// on, and no entry that names the old ones or needs a slot that main's log has lost.
 type Writer struct {
 	shard   *Shard
+	mainEnd paxosgroup.Slot
 	promise paxosgroup.Ballot
 	members paxosgroup.Membership // of groups beside main
 	write   func([]paxosgroup.Record) error
@@ -21,7 +22,7 @@ type Writer struct {
 // none. If the merged log does not continue it, the new one begins at the shard's Start. members is
 // the new membership of main's group, and write appends to the new log.
 func (p *Plan) Rewrite(s *Shard, members paxosgroup.Membership, old paxosgroup.Restored, store paxosgroup.Storage, write func([]paxosgroup.Record) error) (*Writer, error) {
-	w := &Writer{shard: s, promise: p.Promise, members: members.WithoutRecord(), write: write}
+	w := &Writer{shard: s, mainEnd: p.Shard(Main).End, promise: p.Promise, members: members.WithoutRecord(), write: write}
 	// The replica that all have promised campaigns first. If the last leader wins, its database needs no repair.
 	if w.promise.Replica = members.Members[0].ID; members.Votes(s.Led) {
 		w.promise.Replica = s.Led
@@ -68,6 +69,10 @@ func (w *Writer) withoutOldMembers(e paxosgroup.Entry) (paxosgroup.Entry, error)
 	p, err := entry.Decode(e.Payload)
 	if err == nil && p.Placement.Step == entry.Made {
 		p.Placement.Members = paxosgroup.EncodeMembership(w.members)
+		e.Payload = p.Append(nil)
+	}
+	if err == nil && p.Placement.Step == entry.Needs && paxosgroup.Slot(p.Placement.After) > w.mainEnd {
+		p.Placement.After = uint64(w.mainEnd) // the parents that stay still come first
 		e.Payload = p.Append(nil)
 	}
 	return e, err

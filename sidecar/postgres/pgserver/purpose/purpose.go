@@ -65,6 +65,7 @@ var (
 	Deadlocks          = superuser("deadlocks", "end superusers' sessions")
 	Guard              = superuser("guard", "create event triggers in other databases")
 	TransactionIDWatch = superuser("transaction id watch", "keep its statement, which sleeps, out of the log of slow statements")
+	Parents            = superuser("parents", "release the sessions that miss the parent of a foreign key")
 	EarlyCommits       = superuser("early commits", "permit early commits, end superusers' sessions")
 	ReplicationSlots   = superuser("replication slots", "read all publications and privileges, create a schema whose name begins with pg_")
 	Recovery           = superuser("recovery", "read the progress of a replication origin")
