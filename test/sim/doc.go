@@ -66,7 +66,9 @@
 //     it began, which is the rule by which quorate.outcome says never;
 //   - the holder: a database that opens a term has every effective commit of that log, and none whose
 //     outcome there is never. Nor does a linearizable read show such a commit;
-//   - no shard is unfolded with a foreign key to main;
+//   - no shard is unfolded, and no schema joins one, while something ties it to main that needs one log;
+//   - no log orders a schema between its join and its admission;
+//   - no child is effective before its parent in main, and no region shows it without that parent;
 //   - in runs without faults, no reader and no slow entry stops a shard's writes for long;
 //   - when the faults end, every shard takes writes and all databases become equal.
 //

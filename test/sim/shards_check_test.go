@@ -38,7 +38,8 @@ type logsCheck struct {
 	log  [shardCount]int // which may order its commits; noLog between two
 	mark [shardCount]int64
 
-	decided [schemaCount]paxosgroup.Slot // by schema: the last fold or unfold in main's log
+	decided  [schemaCount]paxosgroup.Slot // by schema: the last fold or unfold in main's log
+	arriving [schemaCount]paxosgroup.Slot // by schema: its join, until that is admitted
 
 	// By log.
 	seen     [shardCount]int // slots
@@ -114,7 +115,7 @@ func (c *shardCheck) placed(log int, slot paxosgroup.Slot, p *entry.Placement) {
 	shard := int(p.Number) - 1
 	c.trace("shard %s is %s", p.Shard, p.Step)
 	for schema, owner := range c.owner {
-		if log == mainShard && owner == shard {
+		if log == mainShard && owner == shard && p.Step.MovesShard() {
 			c.decided[schema] = slot
 		}
 	}
@@ -138,6 +139,11 @@ func (c *shardCheck) placed(log int, slot paxosgroup.Slot, p *entry.Placement) {
 		c.enter(shard, shard)
 	case entry.Folded:
 		c.enter(shard, mainShard)
+		c.admittedUpTo(shard, slot)
+	case entry.Joined:
+		c.joinedIn(shard, slot, p)
+	case entry.Admitted:
+		c.admittedUpTo(shard, paxosgroup.Slot(p.After))
 	}
 }
 
@@ -153,7 +159,7 @@ func (c *shardCheck) marked(log int, marks []entry.Mark) {
 		shard := slices.Index(shardSchema[:], m.Schema)
 		c.trace("mark %d of %s in the log of %s", m.Value, m.Schema, shardNames[log])
 		c.did["marks"]++
-		if c.log[c.owner[shard]] != log {
+		if c.logOf(shard) != log {
 			c.w.fail("the log of %s has a mark of shard %s, which it does not order", shardNames[log], shardNames[shard])
 		}
 		if m.Value < c.mark[shard] {
@@ -178,8 +184,10 @@ func (c *shardCheck) committed(log int, d paxosgroup.Delivered, t *transaction) 
 		c.w.fail("%v is effective, and its database had diverged", t)
 	case t.undone:
 		c.w.fail("%v is effective after it was undone", t)
-	case c.log[c.owner[t.shard]] != log:
+	case c.logOf(t.shard) != log:
 		c.w.fail("two writers: %v is effective in the log of %s, which does not order that shard", t, shardNames[log])
+	case t.parent != nil && !t.parent.effective:
+		c.w.fail("%v is effective before its parent, %v", t, t.parent)
 	case c.never(t):
 		c.w.fail("%v is effective after its outcome was never", t)
 	case t.prev != c.head[t.shard]:

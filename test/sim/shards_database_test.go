@@ -48,6 +48,11 @@ type transaction struct {
 	highest int64     // value in the shard's serial column
 	end     entry.LSN // 0 until it commits
 
+	// In runs with keys.
+	addsKey   bool
+	unawaited bool         // its COMMIT does not wait, so others see it before it is effective
+	parent    *transaction // which has added the key that it refers to
+
 	// In runs with pieces.
 	changes    []change // that were not rolled back
 	savepoints []savepoint
@@ -122,6 +127,8 @@ type database struct {
 	changes    map[entry.LSN]change // those records of wal that precede a commit or a rollback, in runs with pieces
 	rolledBack map[uint64]bool      // subtransactions
 
+	replayedKeys map[entry.LSN]bool // those records of wal with which replay has added a key
+
 	// By the number of a database of this server.
 	slot      [databaseCount]entry.LSN       // of the replication slot: a stream begins here
 	savedSlot [databaseCount]entry.LSN       // to which a crash sets it back
@@ -135,10 +142,11 @@ type database struct {
 	decided  [shardCount]paxosgroup.Slot
 
 	// By schema.
-	head   [schemaCount]*transaction
-	owner  [schemaCount]int             // the shard whose fence it has
-	moved  [schemaCount]paxosgroup.Slot // the last decision about a shard that it had or has
-	locked [schemaCount]bool            // its fence is being changed
+	head    [schemaCount]*transaction
+	owner   [schemaCount]int             // the shard whose fence it has
+	moved   [schemaCount]paxosgroup.Slot // the last decision about a shard that it had or has
+	locked  [schemaCount]bool            // its fence is being changed
+	joining [schemaCount]arrival
 
 	// By log.
 	opening   [shardCount]promotion
@@ -155,7 +163,7 @@ func newDatabase(check *shardCheck, region paxosgroup.ReplicaID, number int) *da
 	db := &database{
 		check: check, region: region, incarnation: paxosgroup.Incarnation(uint64(region)<<40 + uint64(number)),
 		nextXid: 1, gate: [shardCount]int{noLog, noLog, noLog}, owner: [schemaCount]int{0, 1, 2},
-		changes: map[entry.LSN]change{}, rolledBack: map[uint64]bool{},
+		changes: map[entry.LSN]change{}, rolledBack: map[uint64]bool{}, replayedKeys: map[entry.LSN]bool{},
 	}
 	check.databases[db.incarnation] = db
 	return db
@@ -197,13 +205,18 @@ func (db *database) commit(t *transaction) {
 		t.joined = t.joined || p.joined && !t.ddl
 	}
 	db.head[t.shard] = t
-	t.end = db.write(t)
+	if t.end = db.write(t); t.unawaited {
+		db.terminate(func(other *transaction) bool { return other == t })
+	}
 }
 
 // apply replays another region's commit.
 func (db *database) apply(t *transaction) {
 	db.check.replayed(db, t)
-	db.head[t.shard] = t
+	db.check.hasParent(db, t)
+	if db.head[t.shard] = t; t.addsKey {
+		db.replayedKeys[db.write(nil)] = true
+	}
 }
 
 // confirm releases the sessions of all databases that wait for a position up to lsn.
@@ -255,6 +268,11 @@ func (db *database) place(shard int, decided paxosgroup.Slot, schemas []string) 
 	}
 	db.decided[shard], db.opening[shard] = decided, promotion{}
 	own(&db.owner, shard, schemas)
+	for schema, a := range db.joining {
+		if a.shard == shard && a.slot != 0 || db.owner[schema] == shard {
+			db.joining[schema] = arrival{}
+		}
+	}
 	for schema, owner := range db.owner {
 		if owner == shard {
 			db.moved[schema] = decided

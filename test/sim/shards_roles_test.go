@@ -81,13 +81,20 @@ func (s *shard) runRoles(t *task) {
 			s.whileLeading(t, in.Ballot, s.promote)
 			s.promoting = false
 		}
-		awaitsCopies := sc.awaitsCopies
+		joins := func() bool { return false }
+		if s.joinsPending() {
+			if action == role.Lead || action == role.Wait || action == role.Settle {
+				s.tendJoins(t)
+			}
+			joins = t.deadline(20 * time.Millisecond)
+		}
+		awaitsCopies, joined := sc.awaitsCopies, s.placed.Joins.Last()
 		if ready := role.Electable(s.inputs()) && !awaitsCopies; ready != electable {
 			electable = ready
 			s.setElectable(ready)
 		}
 		t.await(func() bool {
-			return s.inputs() != in || sc.awaitsCopies != awaitsCopies || len(s.requests) > 0 || again()
+			return s.inputs() != in || sc.awaitsCopies != awaitsCopies || len(s.requests) > 0 || again() || joins() || s.placed.Joins.Last() != joined
 		})
 		if len(s.requests) > 0 && (s.inputs() == in || sc.r.c.w.rng.IntN(2) == 0) {
 			do := s.requests[0]
@@ -155,9 +162,7 @@ func (s *shard) endWriters(t *task) {
 func (s *shard) openGates(t *task, p promotion) {
 	sc := s.sc
 	if s.index == mainShard {
-		for _, x := range sc.directory().Unrecorded() {
-			x.record()
-		}
+		sc.recordMissing()
 	}
 	for _, x := range sc.directory().Gates(s) {
 		sc.query(t, "open the gate")
@@ -249,9 +254,7 @@ func (s *shard) openLog(t *task, ballot paxosgroup.Ballot) bool {
 	}
 	decided := s.placed.Decided
 	sc.query(t, "open the log")
-	for _, x := range sc.directory().Unrecorded() {
-		x.record()
-	}
+	sc.recordMissing()
 	return next == placement.OpenLog || s.place(t, ballot, s, entry.Opened, decided, func() bool { return s.placed.Opened >= decided }) == nil
 }
 
@@ -371,7 +374,7 @@ var errLeaderChanged = errors.New("the leader has changed")
 
 // place proposes an entry about the shard x in this log, and waits until it is learned.
 func (s *shard) place(t *task, ballot paxosgroup.Ballot, x *shard, step entry.Step, after paxosgroup.Slot, learned func() bool) error {
-	p := &entry.Placement{Shard: shardNames[x.index], Number: uint32(x.account.Group), Step: step, After: uint64(after)}
+	p := &entry.Placement{Shard: shardNames[x.index], Number: uint32(x.account.Group), Step: step, After: uint64(after), Refers: step == entry.Apart && s.sc.r.c.plan.refers}
 	return s.proposePlacement(t, ballot, p, learned)
 }
 
@@ -416,7 +419,7 @@ func (s *shard) move(t *task, name string, m placement.Move, x *shard, ballot pa
 				until := sc.ledger.WantSample(0)
 				t.await(func() bool { return sc.ledger.Sampled(until, 0) })
 			case placement.AdvanceSequences:
-				sc.db.advanceSequences(dir.SequencesOf(x))
+				sc.db.advanceSequences(dir.SequencesToFold(x))
 			case placement.Propose:
 				return propose()
 			}

@@ -43,6 +43,7 @@ type sidecar struct {
 	shards []*shard
 	ledger ledger.Ledger[struct{}]
 	marks  placement.Marks
+	keys   placement.Keys
 
 	session     []*task // nil while it is not connected to the database
 	hangUp      bool    // the session is to end
@@ -75,6 +76,10 @@ type shard struct {
 	open, settled, promoting, blocked bool
 	requests                          []func(*task) // for the role loop
 
+	// In runs with joins or keys.
+	joined, admitted, awaits paxosgroup.Slot
+	joinInDoubt              paxosgroup.Ballot
+
 	// In runs with pieces.
 	runs          shardlog.Runs
 	large         shardlog.Spans
@@ -85,7 +90,7 @@ type shard struct {
 func (s *shard) View() placement.View {
 	return placement.View{
 		Group: s.account.Group, Schemas: s.schemas, Placed: &s.placed, Account: &s.account,
-		Learned: s.learned, Applied: s.applied, Recorded: s.recorded,
+		Learned: s.learned, Applied: s.applied, Recorded: s.recorded, Joined: s.joined, Admitted: s.admitted, Awaits: s.awaits,
 		Proposing: s.proposing, Promoting: s.promoting, Open: s.open, Settled: s.settled,
 	}
 }
@@ -228,11 +233,10 @@ func (s *shard) learnOne(d paxosgroup.Delivered) {
 	case d.Entry.Kind == paxosgroup.KindData:
 		s.number = d.Entry.Number
 		switch p := mustDecode(d); {
+		case p.Type == entry.TypePlacement && p.Placement.Step == entry.Needs:
 		case p.Type == entry.TypePlacement:
 			x := sc.shards[p.Placement.Number-1]
-			if x.placed.Redefines(uint64(d.Slot), p.Placement) {
-				x.schemas = p.Placement.Schemas
-			}
+			x.schemas = x.placed.SchemasAfter(d.Slot, p.Placement, x.schemas)
 			if sc.directory().Learn(x, d.Slot, p.Placement) {
 				x.opened = promotion{}
 			}
@@ -258,10 +262,10 @@ func (sc *sidecar) connect(t *task) {
 	for i, s := range sc.shards {
 		s.applied = max(s.applied, db.progress[i])
 		if s.placed.Decided <= sc.shards[mainShard].applied {
-			db.place(i, s.placed.Decided, s.schemas)
+			db.place(i, s.placed.Decided, s.placed.Joins.Except(s.schemas))
 		}
 		s.opened, s.recorded, s.account.Repaired = promotion{}, db.decided[i], db.repaired[i]
-		if s.placed.Decided <= s.recorded {
+		if s.readJoins(); s.placed.Decided <= s.recorded {
 			s.opened = db.opening[i]
 		}
 		s.open, s.settled, s.blocked = db.gate[i] == i, false, s.blocked || db.blocked
@@ -330,6 +334,7 @@ func (sc *sidecar) capture(t *task) {
 		sc.query(t, "stream")
 		sc.streaming = true
 		sc.ledger.StartOver()
+		sc.keys = placement.Keys{}
 		for _, s := range sc.shards {
 			s.account.StartOver()
 			clear(s.attempts)
@@ -374,7 +379,7 @@ func commitOf(tx *transaction) ledger.Commit {
 
 // receive handles one record of the WAL.
 func (sc *sidecar) receive(t *task, tx *transaction, end entry.LSN) {
-	if tx == nil {
+	if sc.noteKeys(tx, end); tx == nil {
 		sc.ledger.Add(ledger.Position[struct{}]{LSN: end})
 		return
 	}
@@ -401,16 +406,22 @@ func (sc *sidecar) receive(t *task, tx *transaction, end entry.LSN) {
 	if s.promoting {
 		sc.r.c.reach(sc.r, "captured in a promotion")
 	}
-	s.proposeCaptured(t, term, payloadOf(tx))
+	if s.proposeNeeds(t, term) {
+		s.proposeCaptured(t, term, payloadOf(tx))
+	}
 }
 
 // proposeCaptured ends the proposals of a term if the log refuses the entry.
 func (s *shard) proposeCaptured(t *task, term paxosgroup.Ballot, p entry.Payload) {
 	if s.propose(t, term, p, &s.account) != nil {
-		s.account.Unproposed = true
-		if s.proposing == term {
-			s.proposing = paxosgroup.Ballot{}
-		}
+		s.withhold(term)
+	}
+}
+
+func (s *shard) withhold(term paxosgroup.Ballot) {
+	s.account.Unproposed = true
+	if s.proposing == term {
+		s.proposing = paxosgroup.Ballot{}
 	}
 }
 
@@ -557,7 +568,11 @@ func (s *shard) replay(t *task) {
 			var x *shard
 			if p.Type == entry.TypePlacement {
 				x = sc.shards[p.Placement.Number-1]
-				t.await(func() bool { return dir.MayApply(s, x, p.Placement) })
+				if p.Placement.Step.MovesShard() {
+					t.await(func() bool { return dir.MayApply(s, x, p.Placement) })
+				} else if s.index != mainShard && d.Entry.Incarnation != db.incarnation {
+					s.awaitMain(t, p.Placement)
+				}
 			}
 			if d.Entry.Incarnation == db.incarnation || x != nil && s.index != mainShard {
 				s.applied = d.Slot
@@ -577,7 +592,11 @@ func (s *shard) replay(t *task) {
 			}
 			switch p.Type {
 			case entry.TypePlacement:
-				x.record()
+				if p.Placement.Step == entry.Joined {
+					x.replayJoin(d.Slot)
+				} else {
+					x.record()
+				}
 			case entry.TypeMarks:
 				db.applyMarks(p.Marks)
 			default:
@@ -597,7 +616,7 @@ func (s *shard) replay(t *task) {
 
 // record records the shard's placement in the database.
 func (s *shard) record() {
-	s.sc.db.place(s.index, s.placed.Decided, s.schemas)
+	s.sc.db.place(s.index, s.placed.Decided, s.placed.Joins.Except(s.schemas))
 	s.recorded = s.placed.Decided
 }
 

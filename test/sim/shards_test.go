@@ -30,6 +30,8 @@ type shardPlan struct {
 	aimEvery   int // clients come at one of so many points
 
 	redefines bool // the operator moves schemas between shards, and drops shards
+	joins     bool // the operator lets schemas join shards that are apart
+	refers    bool // the shards have foreign keys to main
 
 	further   int           // databases beside the first
 	streamLag time.Duration // how long the stream of one database stands still at times
@@ -93,6 +95,9 @@ var narrowPlans = map[string]func(*shardPlan){
 			p.favourite = []string{"changed proposed", "changed effective", "dropped proposed", "dropped effective"}[len(p.favourite)%4]
 		}
 	},
+	"schemas_join":     withJoins,
+	"children_of_main": withKeys,
+	"children_join":    func(p *shardPlan) { withJoins(p); withKeys(p) },
 	"all_leases_end": func(p *shardPlan) {
 		p.blackouts, p.stall, p.writeEvery, p.readEvery, p.networkMax, p.length = true, 0, 80*ms, time.Minute, 40*ms, 15*time.Second
 	},
@@ -285,6 +290,9 @@ func (c *cluster) start(r *region, t *transaction, values int64) {
 	db := r.db
 	t.id = len(c.check.transactions)
 	c.check.transactions = append(c.check.transactions, t)
+	if c.plan.refers && t.log != noLog {
+		c.refer(db, t)
+	}
 	db.begin(t, values)
 	c.check.trace("%v begins in log %d, with values %d to %d", t, t.log, t.first, t.last)
 	if c.plan.pieces && t.log != noLog {
@@ -309,7 +317,7 @@ func (c *cluster) start(r *region, t *transaction, values int64) {
 func (c *cluster) write(shard int) *transaction {
 	r := c.pick(func(r *region) bool {
 		db, gate := r.db, r.db.owner[shard]
-		return !db.down && !db.blocked && db.gate[gate] != noLog && db.closing[gate] == 0 && !db.locked[shard] && len(db.sessions) < 20
+		return !db.down && !db.blocked && db.gate[gate] != noLog && db.closing[gate] == 0 && !db.locked[shard] && db.joining[shard] == (arrival{}) && len(db.sessions) < 20
 	})
 	if r == nil {
 		return nil
@@ -365,6 +373,10 @@ func (c *cluster) operate(t *task) {
 			continue
 		}
 		index := 1 + c.w.rng.IntN(shardCount-1)
+		if c.plan.joins && c.w.rng.IntN(8) > 0 {
+			c.workTowardJoin(t)
+			continue
+		}
 		if c.plan.redefines && c.w.rng.IntN(2) == 0 {
 			c.redefine(t, index)
 			continue
@@ -628,7 +640,13 @@ func TestShardsUnderFaults(t *testing.T) {
 		"entry dropped":                narrowPlans["schemas_move"],
 		"changes refused":              narrowPlans["schemas_move"],
 		"schemas moved between shards": narrowPlans["schemas_move"],
-		"readers ended for writers":    narrowPlans["readers_and_slow_entries"],
+		"entry admitted":               withJoins,
+		"joins in doubt":               withJoins,
+		"joins cancelled":              withJoins,
+		"children replayed":            withKeys,
+		"children withheld":            withKeys,
+		"children that waited for their parent's commit": withKeys,
+		"readers ended for writers":                      narrowPlans["readers_and_slow_entries"],
 	}
 	for _, k := range []string{
 		"action quarantine", "action lead", "action resume", "action diverge", "action settle", "action promote",

@@ -140,4 +140,36 @@ var shardMutants = []mutant{
 		"../sidecar/cluster/role/role.go", "\tcase leads && in.Lineage && in.MayOpen:",
 		"\tcase leads && in.Lineage && (ON || in.MayOpen):",
 	}}},
+	{name: "a join is admitted before it is applied", seed: 1, test: narrow + "schemas_join", breaks: "the shard's leader opens tables of which it lacks commits or marks", edits: []edit{{
+		"../sidecar/cluster/placement/join.go", "\tthrough := min(v.Joined, d.main().View().Applied)\n",
+		"\tthrough := min(v.Joined, d.main().View().Applied)\n\tif ON {\n\t\tthrough = v.Placed.Joins.Last()\n\t}\n",
+	}}},
+	{name: "a follower opens tables without the admission", seed: 1, test: narrow + "schemas_join", breaks: "the next leader of the shard writes in a schema that its log has not taken over", edits: []edit{{
+		"../sidecar/cluster/placement/join.go", "\treturn v.Placed.Joins.Between(v.Admitted, min(through, v.Placed.Admitted))",
+		"\tif ON {\n\t\treturn v.Placed.Joins.Between(v.Admitted, through)\n\t}\n\treturn v.Placed.Joins.Between(v.Admitted, min(through, v.Placed.Admitted))",
+	}}},
+	{name: "sequences are marked on their way", seed: 1, test: narrow + "schemas_join", breaks: "a log gets marks of a schema that it does not order any more, or not yet", edits: []edit{{
+		"../sidecar/cluster/placement/join.go", "\tif leaving := d.Marks.leaving; leaving.term ==",
+		"\tif leaving := d.Marks.leaving; !ON && leaving.term ==",
+	}}},
+	{name: "arriving schemas count as the shard's", seed: 1, test: narrow + "schemas_join", breaks: "a region marks or commits in a joined schema before its database has admitted that", edits: []edit{{
+		"../sidecar/cluster/placement/join.go", "{ return v.Placed.Joins.After(v.Admitted) }",
+		"{\n\tif ON {\n\t\treturn nil\n\t}\n\treturn v.Placed.Joins.After(v.Admitted)\n}",
+	}}},
+	{name: "a join moves the whole shard", seed: 1, test: narrow + "schemas_join", breaks: "the neighbours' marks are forgotten, and their log counts as placed again", edits: []edit{{
+		"../sidecar/cluster/placement/directory.go", "p); !p.Step.MovesShard() {\n",
+		"p); !p.Step.MovesShard() {\n\t\tif ON && p.Step == entry.Joined {\n\t\t\tv.Placed.Decided = slot\n\t\t}\n",
+	}}},
+	{name: "children need nothing", seed: 1, test: narrow + "children_of_main", breaks: "a region shows a row whose parent it has not applied", edits: []edit{{
+		"../sidecar/cluster/placement/needs.go", "\tif !v.Placed.Refers ||",
+		"\tif ON || !v.Placed.Refers ||",
+	}}},
+	{name: "one need serves a whole term", seed: 1, test: narrow + "children_of_main", breaks: "keys that were added after a term's first commit precede no later one", edits: []edit{{
+		"../sidecar/cluster/placement/needs.go", "{ k.added, k.own = k.added+1, max(k.own, own) }",
+		"{\n\tif k.own = max(k.own, own); !ON {\n\t\tk.added++\n\t}\n}",
+	}}},
+	{name: "a child passes its parent's commit", seed: 1, test: narrow + "children_of_main", breaks: "a region that leads both logs proposes a child whose parent may still be lost", edits: []edit{{
+		"../sidecar/cluster/placement/needs.go", "\tif main.Account.Judged() < k.own {",
+		"\tif !ON && main.Account.Judged() < k.own {",
+	}}},
 }
