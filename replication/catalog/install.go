@@ -61,6 +61,7 @@ var objectFiles = []string{
 	"privileges",
 	"reach",
 	"old_snapshot",
+	"refresh",
 	"contents",
 	"subcommands",
 	"rewrites",

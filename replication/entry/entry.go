@@ -152,7 +152,7 @@ const DDLPrefix = "quorate.ddl"
 const CommandPrefix = DDLPrefix + "."
 
 // ContentsPrefix is the prefix of the messages that together contain all rows of a
-// relation: quorate.send_contents of package catalog writes them.
+// relation, or what a concurrent refresh has changed: quorate.send_contents of package catalog writes them.
 const ContentsPrefix = CommandPrefix + "contents"
 
 // SessionPrefix is the prefix of the message with the settings of a session, as far as

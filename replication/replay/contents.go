@@ -5,9 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/entry"
 	"quorate/replication/sqltext"
@@ -24,9 +26,19 @@ type contentsPart struct {
 	Last    bool     `json:"last"`
 	Filled  bool     `json:"filled"` // with last: the relation is filled, possibly with no rows
 	Online  bool     `json:"online"` // readers are not blocked
+
+	// In version 2 the relation keeps its rows, except those that the first parts name.
+	Key     []keyColumn `json:"key"`     // the part has keys to delete instead of rows
+	Keyless int64       `json:"keyless"` // with first: this many rows have a NULL in their key, and all of them go
 }
 
-// contents writes one part of a relation's rows; the first part empties the relation.
+// keyColumn is a column of a unique index, with the schema and the name of the type in which it is compared.
+type keyColumn struct {
+	Name string    `json:"name"`
+	Type [2]string `json:"type"`
+}
+
+// contents writes one part of a relation's rows. The first part empties the relation, unless the parts are a difference.
 // The rows were validated in their own region: no constraint, trigger or rule applies
 // to them here.
 func (a *applier) contents(c *entry.Change) error {
@@ -41,7 +53,7 @@ func (a *applier) contents(c *entry.Change) error {
 	if err := json.Unmarshal(line, &h); err != nil {
 		return fmt.Errorf("decode the contents of a relation: %w", err)
 	}
-	if h.Version != 1 {
+	if h.Version != 1 && h.Version != 2 {
 		return fmt.Errorf("decode the contents of %s.%s: version %d is not known", h.Schema, h.Name, h.Version)
 	}
 	if err := a.unpublish(h.Schema); err != nil {
@@ -58,7 +70,12 @@ func (a *applier) contents(c *entry.Change) error {
 		if err := a.refuseLacking(bare, h.Columns); err != nil {
 			return err
 		}
-		if err := bare.empty(a); err != nil {
+		if h.Key == nil {
+			err = bare.empty(a)
+		} else {
+			err = bare.removeKeyless(a, h.Key, h.Keyless)
+		}
+		if err != nil {
 			return err
 		}
 		if err := a.liftDomains(bare.target); err != nil {
@@ -71,6 +88,9 @@ func (a *applier) contents(c *entry.Change) error {
 	}
 	if a.bare == nil || a.bare.schema != h.Schema || a.bare.name != h.Name {
 		return fmt.Errorf("contents of %s.%s begin in the middle", h.Schema, h.Name)
+	}
+	if h.Key != nil {
+		return a.bare.removeKeys(a, h.Key, rows)
 	}
 	if err := a.bare.load(a, h.Columns, rows); err != nil {
 		return err
@@ -193,6 +213,61 @@ func (b *bare) empty(a *applier) error {
 	return nil
 }
 
+// removeKeyless deletes the rows that have a NULL in their key.
+func (b *bare) removeKeyless(a *applier, key []keyColumn, rows int64) error {
+	nulls := make([]string, len(key))
+	for i, k := range key {
+		nulls[i] = pgx.Identifier{k.Name}.Sanitize() + " IS NULL"
+	}
+	return b.remove(a, "WHERE "+strings.Join(nulls, " OR "), rows)
+}
+
+// removeKeys deletes one row for each key. The keys are in the text form of records.
+func (b *bare) removeKeys(a *applier, key []keyColumn, keys []byte) error {
+	values, rows, err := valueRows.ofRecords(nil, keys, len(key))
+	if err != nil {
+		return fmt.Errorf("keys of %s: %w", b.quoted(), err)
+	}
+	typed, equal := make([]string, len(key)), make([]string, len(key))
+	for i, k := range key {
+		typ := pgx.Identifier(k.Type[:]).Sanitize()
+		typed[i] = "NULL::" + typ // The last row gives the others their types, and matches nothing.
+		equal[i] = fmt.Sprintf("t.%s::%s OPERATOR(pg_catalog.=) gone.column%d", pgx.Identifier{k.Name}.Sanitize(), typ, i+1)
+	}
+	return b.remove(a, "USING (VALUES "+string(values)+"("+strings.Join(typed, ", ")+")) gone WHERE "+strings.Join(equal, " AND "), rows)
+}
+
+// remove deletes the rows that the clauses select, of which the leader had that many.
+func (b *bare) remove(a *applier, clauses string, rows int64) error {
+	if rows == 0 {
+		return nil
+	}
+	sql := "DELETE FROM ONLY " + b.quoted() + " t " + clauses
+	conflict := &ConflictError{Slot: a.slot, Table: b.schema + "." + b.name, Want: fmt.Sprintf("to delete %d rows", rows)}
+	var err error
+	if b.target.owner != 0 {
+		a.pl.confined = true
+		_, err = a.s.conn.Exec(a.ctx, "SELECT quorate.run_with_loans($1, $2, $3, $4)", b.target.owner, b.target.searchPath(), sql, rows)
+	} else {
+		var tag pgconn.CommandTag
+		if tag, err = a.s.conn.Exec(a.ctx, sql); err == nil && tag.RowsAffected() != rows {
+			conflict.Found = strconv.FormatInt(tag.RowsAffected(), 10)
+			return conflict
+		}
+	}
+	switch count, differs := countOf(err); {
+	case differs:
+		conflict.Found = count
+		return conflict
+	case isConflict(err):
+		conflict.Err = err
+		return conflict
+	case err != nil:
+		return fmt.Errorf("delete from %s: %w", b.quoted(), err)
+	}
+	return nil
+}
+
 // takeGenerated makes those of some columns ordinary ones that are generated, so that they take the leader's values.
 func (b *bare) takeGenerated(a *applier, columns []string) error {
 	rows, _ := a.s.conn.Query(a.ctx, `UPDATE pg_attribute SET attgenerated = '' WHERE attrelid = $1 AND attgenerated = 's' AND attname::text = ANY ($2)
@@ -214,7 +289,7 @@ func (b *bare) load(a *applier, columns []string, rows []byte) error {
 	if b.target.owner != 0 && len(columns) > 0 {
 		form = valueRows
 	}
-	data, err := form.ofRecords(nil, rows, len(columns))
+	data, _, err := form.ofRecords(nil, rows, len(columns))
 	if err != nil {
 		return fmt.Errorf("contents of %s: %w", b.quoted(), err)
 	}
@@ -272,19 +347,20 @@ var (
 )
 
 // ofRecords appends records with that many columns, which follow each other without a
-// separator, as rows.
-func (f *rowForm) ofRecords(dst, records []byte, columns int) ([]byte, error) {
-	var value []byte
-	for len(records) > 0 {
+// separator, as rows, and counts them.
+func (f *rowForm) ofRecords(dst, records []byte, columns int) ([]byte, int64, error) {
+	value := []byte{} // AppendValue takes nil for NULL
+	var rows int64
+	for ; len(records) > 0; rows++ {
 		if records[0] != '(' {
-			return nil, errRecord
+			return nil, 0, errRecord
 		}
 		records = records[1:]
 		dst = append(dst, f.open...)
 		for i := range columns {
 			if i > 0 {
 				if len(records) == 0 || records[0] != ',' {
-					return nil, errRecord
+					return nil, 0, errRecord
 				}
 				records = records[1:]
 				dst = append(dst, f.separator...)
@@ -292,7 +368,7 @@ func (f *rowForm) ofRecords(dst, records []byte, columns int) ([]byte, error) {
 			var null bool
 			var err error
 			if value, records, null, err = recordValue(value[:0], records); err != nil {
-				return nil, err
+				return nil, 0, err
 			}
 			if null {
 				dst = append(dst, f.null...)
@@ -301,12 +377,12 @@ func (f *rowForm) ofRecords(dst, records []byte, columns int) ([]byte, error) {
 			}
 		}
 		if len(records) == 0 || records[0] != ')' {
-			return nil, errRecord
+			return nil, 0, errRecord
 		}
 		records = records[1:]
 		dst = append(dst, f.close...)
 	}
-	return dst, nil
+	return dst, rows, nil
 }
 
 // recordValue appends the next value of a record, and returns the rest of the record.

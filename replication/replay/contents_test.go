@@ -322,3 +322,11 @@ func TestRenamedSchemas(t *testing.T) {
 	p.apply(s, p.transactions())
 	p.same("is_now.t", "is_now.p", "was.t")
 }
+
+// An empty string before any other value is not NULL.
+func TestRecordsAsValues(t *testing.T) {
+	got, rows, err := valueRows.ofRecords(nil, []byte(`(,"")("",a)`), 2)
+	if want := "(NULL,  ''), ( '',  'a'), "; string(got) != want || rows != 2 || err != nil {
+		t.Errorf("got %d rows %q, %v, want %q", rows, got, err, want)
+	}
+}

@@ -3,55 +3,78 @@
 -- themselves. A definition is printed in the ISO style and with exact floats: the other
 -- styles abbreviate the time zone, which is read back as another zone or not at all.
 
--- send_contents writes all rows of a table or materialized view, as this point of the
--- transaction sees them and with their stored generated columns, to messages of about 256 kB: a line of JSON, then rows in the
--- text form of records. Afterwards each region has exactly these rows. With online,
--- readers there are not blocked meanwhile.
-CREATE OR REPLACE FUNCTION quorate.send_contents(relation oid, online boolean DEFAULT false) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
-SET "DateStyle" = 'ISO, MDY' SET "IntervalStyle" = 'postgres' SET "TimeZone" = 'UTC'
-SET extra_float_digits = 3 SET bytea_output = 'hex' SET lc_monetary = 'C' SET row_security = off AS $$
+-- send_parts writes the lines of a cursor, which may be null, to messages of about 256 kB. Each begins with a line of JSON: the
+-- header, to which the last one adds ending.
+CREATE OR REPLACE FUNCTION quorate.send_parts(header jsonb, rows refcursor, ending jsonb) RETURNS void
+LANGUAGE plpgsql AS $$
 DECLARE
-    chunk  CONSTANT integer := 262144;
-    reported CONSTANT smallint[] := quorate.reported_columns(relation);
-    header jsonb;
-    names  text;
-    rows   refcursor := 'quorate_contents';
-    line   text;
-    lines  text[] := '{}';
-    size   integer := 0;
-    first  boolean := true;
-    filled boolean;
-    unlogged boolean; -- then other regions have no rows
+    chunk CONSTANT integer := 262144;
+    line  text;
+    lines text[] := '{}';
+    size  integer := 0;
 BEGIN
-    IF quorate.keeps_snapshot() THEN
-        PERFORM quorate.require_current_name(relation), quorate.require_current_columns(relation);
-    END IF;
-    SELECT jsonb_build_object('version', 1, 'schema', n.nspname, 'name', c.relname, 'columns', coalesce(l.names, '[]'), 'online', online),
-           coalesce(l.list, ''), c.relispopulated OR online, c.relpersistence = 'u'
-      INTO header, names, filled, unlogged
-      FROM quorate.newest_class_row(relation) c JOIN pg_namespace n ON n.oid = c.relnamespace,
-           LATERAL (SELECT jsonb_agg(a.attname ORDER BY a.attnum) AS names, string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum) AS list
-                      FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND (a.attgenerated = '' OR a.attnum = ANY (reported))) l;
-    IF filled AND NOT unlogged THEN
-        PERFORM quorate.plan_as_owner(relation, format('DECLARE %I NO SCROLL CURSOR FOR SELECT ROW(%s)::text FROM ONLY %s', rows, names, relation::regclass));
+    IF rows IS NOT NULL THEN
         LOOP
             FETCH rows INTO line;
             EXIT WHEN NOT FOUND;
             IF size > 0 AND size + length(line) > chunk THEN
-                PERFORM quorate.send('quorate.ddl.contents', (header || jsonb_build_object('first', first))::text || E'\n' || array_to_string(lines, ''));
+                PERFORM quorate.send('quorate.ddl.contents', header::text || E'\n' || array_to_string(lines, ''));
                 PERFORM quorate.pause(pg_sequence_last_value('quorate.brake'));
                 lines := '{}';
                 size := 0;
-                first := false;
+                header := header || '{"first": false}';
             END IF;
             lines := lines || line;
             size := size + length(line);
         END LOOP;
         CLOSE rows;
     END IF;
-    PERFORM quorate.send('quorate.ddl.contents',
-        (header || jsonb_build_object('first', first, 'last', true, 'filled', filled))::text || E'\n' || array_to_string(lines, ''));
+    PERFORM quorate.send('quorate.ddl.contents', (header || ending)::text || E'\n' || array_to_string(lines, ''));
+END $$;
+
+-- send_contents writes the rows of a table or materialized view, as this point of the transaction sees them and with their
+-- stored generated columns, in the text form of records. Afterwards each region has exactly these rows. online is for a concurrent
+-- refresh: readers there are not blocked meanwhile, and the messages may have only the difference, see refresh.sql.
+CREATE OR REPLACE FUNCTION quorate.send_contents(relation oid, online boolean DEFAULT false) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+SET "DateStyle" = 'ISO, MDY' SET "IntervalStyle" = 'postgres' SET "TimeZone" = 'UTC'
+SET extra_float_digits = 3 SET bytea_output = 'hex' SET lc_monetary = 'C' SET row_security = off AS $$
+DECLARE
+    reported CONSTANT smallint[] := quorate.reported_columns(relation);
+    former   refcursor := 'quorate_former_rows';
+    key      jsonb; -- this and the next three are the result of refresh_difference
+    keyless  bigint;
+    gone     refcursor;
+    changed  text;
+    header   jsonb;
+    names    text;
+    rows     refcursor;
+    filled   boolean;
+    unlogged boolean; -- then other regions have no rows
+BEGIN
+    IF quorate.keeps_snapshot() THEN
+        PERFORM quorate.require_current_name(relation), quorate.require_current_columns(relation);
+    END IF;
+    SELECT jsonb_build_object('version', 1, 'schema', n.nspname, 'name', c.relname, 'columns', coalesce(l.names, '[]'), 'online', online, 'first', true),
+           coalesce(l.list, ''), c.relispopulated OR online, c.relpersistence = 'u'
+      INTO header, names, filled, unlogged
+      FROM quorate.newest_class_row(relation) c JOIN pg_namespace n ON n.oid = c.relnamespace,
+           LATERAL (SELECT jsonb_agg(a.attname ORDER BY a.attnum) AS names, string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum) AS list
+                      FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND (a.attgenerated = '' OR a.attnum = ANY (reported))) l;
+    IF online THEN
+        FETCH former INTO key, keyless, gone, changed;
+        CLOSE former;
+        IF key IS NOT NULL THEN
+            header := header || '{"version": 2}';
+            PERFORM quorate.send_parts(header || jsonb_build_object('key', key, 'keyless', keyless), gone, '{}');
+            header := header || '{"first": false}';
+        END IF;
+    END IF;
+    IF filled AND NOT unlogged THEN
+        rows := 'quorate_contents';
+        PERFORM quorate.plan_as_owner(relation, format('DECLARE %I NO SCROLL CURSOR FOR SELECT ROW(%s)::text FROM ONLY %s%s', rows, names, relation::regclass, ' WHERE ' || changed));
+    END IF;
+    PERFORM quorate.send_parts(header, rows, jsonb_build_object('last', true, 'filled', filled));
 END $$;
 
 -- options returns the storage options of a relation as a WITH clause.
@@ -114,11 +137,14 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     kind "char" := (SELECT c.relkind FROM pg_class c WHERE c.oid = relation LIMIT 1);
     rows CONSTANT text[] := ARRAY['the rows of relation ' || relation];
+    former refcursor := 'quorate_former_rows'; -- see keep_former_rows
 BEGIN
     IF kind IS NULL THEN
         PERFORM quorate.refuse_old_snapshot('the definition', relation);
     ELSIF online THEN -- An old snapshot would miss the rows of another such refresh, which this one leaves in place.
         PERFORM quorate.keep_footprint(tag, quorate.own_snapshot(), CASE WHEN quorate.keeps_snapshot() THEN rows ELSE '{}' END, rows);
+    ELSIF tag = 'REFRESH MATERIALIZED VIEW' THEN
+        CLOSE former;
     END IF;
     IF tag <> 'REFRESH MATERIALIZED VIEW' THEN
         PERFORM quorate.send_ddl(tag, caller || '{"search_path": "pg_catalog", "standard_conforming_strings": "on"}', quorate.definition(relation), objects,

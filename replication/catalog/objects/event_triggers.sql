@@ -162,7 +162,8 @@ END $$;
 
 -- ddl_end runs as its caller, and only records who runs the command, and the settings
 -- that ddl_end_capture has for itself. Right after it ddl_end_capture does the rest as
--- its owner; no user can call either of them, or run code in between.
+-- its owner; no user can call either of them, or run code in between. It is STABLE for keep_former_rows,
+-- so its own queries see the catalogs as they were before the command.
 --
 -- The script of an extension has hundreds of commands, which run again in each region that
 -- creates the extension. Most of them need nothing here before the script has ended; then
@@ -170,7 +171,7 @@ END $$;
 -- statement here counts: after CREATE OPERATOR the server prepares all of them again. Any
 -- client can set quorate.in_script, so the server is asked whether there is a script, and if
 -- not, what ddl_start left out is done now.
-CREATE OR REPLACE FUNCTION quorate_fence.ddl_end() RETURNS event_trigger LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION quorate_fence.ddl_end() RETURNS event_trigger LANGUAGE plpgsql STABLE AS $$
 DECLARE
     caller text;
 BEGIN
@@ -185,6 +186,10 @@ BEGIN
     IF TG_TAG OPERATOR(pg_catalog.~~) '% TRIGGER' THEN
         IF NOT pg_catalog.has_table_privilege('pg_catalog.pg_authid', 'TRUNCATE') AND pg_catalog.to_regclass('quorate.open') IS NOT NULL THEN
             PERFORM quorate.keep_fence(TG_EVENT);
+        END IF;
+    ELSIF TG_TAG OPERATOR(pg_catalog.=) 'REFRESH MATERIALIZED VIEW' THEN
+        IF pg_catalog.to_regclass('quorate.open') IS NOT NULL THEN
+            PERFORM quorate.keep_former_rows() WHERE NOT quorate.is_replay();
         END IF;
     END IF;
     PERFORM pg_catalog.set_config('quorate.caller', pg_catalog.jsonb_build_object('role', current_user::text,
