@@ -32,7 +32,7 @@ type programsProbe struct {
 	ended time.Time
 }
 
-// programsProbes has the last probe for each server, by connection string.
+// programsProbes has the last probe for each server, by the connection string of its maintenance database.
 var programsProbes = struct {
 	sync.Mutex
 	last map[string]*programsProbe
@@ -89,20 +89,21 @@ func (db *Server) probePrograms(ctx context.Context) (*programsProbe, error) {
 	if err != nil {
 		return nil, err
 	}
+	server := WithDatabase(db.superuserDSN, maintenanceDatabase)
 	programsProbes.Lock()
 	defer programsProbes.Unlock()
-	if last := programsProbes.last[db.superuserDSN]; last != nil && last.tried == probe.tried {
+	if last := programsProbes.last[server]; last != nil && last.tried == probe.tried {
 		if !last.due() {
 			return last, nil
 		}
 		probe.earlier, _ = errors.AsType[*ProgramsError](last.err)
 	}
-	programsProbes.last[db.superuserDSN] = probe
+	programsProbes.last[server] = probe
 	go func() {
 		defer close(probe.done)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), programsProbeWithin)
 		defer cancel()
-		probe.err = snapshot.ProbePrograms(ctx, probe.dir, WithDatabase(db.superuserDSN, maintenanceDatabase), version)
+		probe.err = snapshot.ProbePrograms(ctx, probe.dir, server, version)
 		if errors.Is(probe.err, snapshot.ErrPrograms) {
 			probe.err = &ProgramsError{fmt.Sprintf("probe dump_programs fails in %s (%v; see docs/internals/postgresql.md)", probe.dir, probe.err), version / 10000}
 		} else if probe.err != nil && probe.earlier != nil {

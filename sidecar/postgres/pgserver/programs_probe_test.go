@@ -66,6 +66,9 @@ func TestProgramsAreProbedOnce(t *testing.T) {
 	if problem := watched(); problem != "" || passes() != first || db.programsChanged(t.Context(), first) {
 		t.Errorf("unchanged programs are tried again, or reported: %q", problem)
 	}
+	if probe, err := db.In("template1").tryPrograms(t.Context()); err != nil || probe != first {
+		t.Errorf("the programs are tried again for another database: %v", err)
+	}
 	if err := server.Stop(t.Context(), syscall.SIGINT); err != nil {
 		t.Fatal(err)
 	}
