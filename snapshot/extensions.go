@@ -3,6 +3,7 @@ package snapshot
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/jackc/pgx/v5"
 
@@ -10,8 +11,15 @@ import (
 	"quorate/snapshot/snapshotpb"
 )
 
+// inEveryDatabase reports whether a new database has the extension already. To ask the server about one makes it read the
+// files of all.
+func inEveryDatabase(e *snapshotpb.Extension) bool { return e.Name == "plpgsql" }
+
 // checkExtension refuses an image with an extension that this server lacks.
 func (l *loader) checkExtension(ctx context.Context, conn *pgx.Conn, e *snapshotpb.Extension) error {
+	if inEveryDatabase(e) {
+		return nil
+	}
 	var any, version bool
 	if err := conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_available_extensions WHERE name = $1), EXISTS (SELECT FROM pg_available_extension_versions WHERE name = $1 AND version = $2)`,
 		e.Name, e.Version).Scan(&any, &version); err != nil {
@@ -35,18 +43,22 @@ func (l *loader) checkExtension(ctx context.Context, conn *pgx.Conn, e *snapshot
 // It needs a session that began when the database had its settings: the scripts of some
 // extensions, such as postgis_topology, go on with the default search_path.
 func (l *loader) makeExtensions(ctx context.Context) error {
+	missing := slices.DeleteFunc(slices.Clone(l.m.Extensions), inEveryDatabase)
+	if len(missing) == 0 {
+		return nil
+	}
 	conn, err := l.connect(ctx)
 	if err != nil {
 		return err
 	}
 	defer conn.Close(ctx)
-	extensions, err := requiredFirst(ctx, conn, l.m.Extensions)
+	extensions, err := requiredFirst(ctx, conn, missing)
 	if err != nil {
 		return err
 	}
 	for _, e := range extensions {
-		if e.Schema == "" || e.Name == "plpgsql" {
-			continue // an old source does not name schemas; plpgsql is in every new database
+		if e.Schema == "" {
+			continue // an old source does not name schemas
 		}
 		sql := "CREATE EXTENSION IF NOT EXISTS " + pgx.Identifier{e.Name}.Sanitize()
 		var exists bool
