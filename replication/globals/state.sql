@@ -48,7 +48,7 @@ SELECT jsonb_build_object(
         ORDER BY p.parname, r.rolname, x.privilege_type), '[]')
         FROM pg_parameter_acl p, aclexplode(p.paracl) x LEFT JOIN pg_authid r ON r.oid = x.grantee WHERE x.grantee <> 10),
     'owner', (SELECT o.rolname FROM here h JOIN pg_authid o ON o.oid = h.datdba),
-    'comment', (SELECT shobj_description(h.oid, 'pg_database') FROM here h),
+    'comment', (SELECT c.description FROM here h JOIN pg_shdescription c ON c.objoid = h.oid AND c.classoid = 'pg_catalog.pg_database'::regclass),
     'labels', (SELECT coalesce(jsonb_object_agg(s.provider, s.label), '{}') FROM here h JOIN pg_shseclabel s ON s.objoid = h.oid AND s.classoid = 'pg_catalog.pg_database'::regclass),
     'privileges', (SELECT coalesce(jsonb_agg(jsonb_build_object('grantor', (SELECT g.rolname FROM pg_authid g WHERE g.oid = x.grantor), 'privilege', x.privilege_type, 'grantee', coalesce(r.rolname, ''), 'option', x.is_grantable)
         ORDER BY r.rolname, x.privilege_type, x.grantor), '[]')
