@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -87,6 +88,7 @@ var objectFiles = []string{
 	"messages",
 	"origins",
 	"builtins",
+	"wrapping",
 	"statistics",
 	"face",
 	"log",
@@ -122,7 +124,7 @@ var objectFiles = []string{
 
 // completingFiles are those that Install runs again after Prepare: their statements depend on the log level or on the
 // roles that were loaded meanwhile, or Prepare has undone them.
-var completingFiles = []string{"level", "builtins", "topics", "event_triggers"}
+var completingFiles = []string{"level", "wrapping", "topics", "event_triggers"}
 
 // Schema contains everything except the trigger functions, which are in FenceSchema.
 // Capture leaves both out of entries.
@@ -361,28 +363,43 @@ var ownNames = strings.NewReplacer("/* ownname.Origin */", ownname.Origin, "/* o
 // globalsQueries fills queries of package globals into SQL.
 var globalsQueries = strings.NewReplacer("/* globals.Query */", globals.Query, "/* globals.FurtherOIDs */", globals.FurtherOIDs)
 
-// replaceObjects upgrades functions, views and event triggers to this binary's version.
-//
-// A database that has this version's objects and no identity is as Prepare has left it, unless a dump or pg_upgrade has
-// carried it since. Those lose the function in pg_catalog, and more.
-func replaceObjects(ctx context.Context, tx pgx.Tx) error {
+// filledObjects has the texts of objectFiles as they run, and their digest.
+type filledObjects struct {
+	texts  []string
+	digest string
+}
+
+// readObjects fills the files once, because that takes as long as the rest of an Install that finds nothing missing.
+var readObjects = sync.OnceValues(func() (filledObjects, error) {
 	digest := sha256.New()
 	texts := make([]string, len(objectFiles))
 	for i, name := range objectFiles {
 		b, err := files.ReadFile("objects/" + name + ".sql")
 		if err != nil {
-			return err
+			return filledObjects{}, err
 		}
 		texts[i] = globalsQueries.Replace(levelNumbers.Replace(sqlnotice.Fill(string(b))))
 		texts[i] = partitionkey.Fill(pgversion.FillLists(ownNames.Replace(texts[i])))
 		digest.Write([]byte(texts[i]))
 	}
-	want := hex.EncodeToString(digest.Sum(nil))
+	return filledObjects{texts, hex.EncodeToString(digest.Sum(nil))}, nil
+})
+
+// replaceObjects upgrades functions, views and event triggers to this binary's version.
+//
+// A database that has this version's objects and no identity is as Prepare has left it, unless a dump or pg_upgrade has
+// carried it since. Those lose the function in pg_catalog, and more.
+func replaceObjects(ctx context.Context, tx pgx.Tx) error {
+	objects, err := readObjects()
+	if err != nil {
+		return err
+	}
+	want := objects.digest
 	var have string
 	var listening int // pg_upgrade omits event triggers that are members of an extension
 	var demoted bool  // views that read pg_authid belong to a role that is no superuser any more
 	var prepared bool
-	err := tx.QueryRow(ctx, `SELECT coalesce((SELECT objects FROM quorate.version ORDER BY version DESC LIMIT 1), ''),
+	err = tx.QueryRow(ctx, `SELECT coalesce((SELECT objects FROM quorate.version ORDER BY version DESC LIMIT 1), ''),
 		(SELECT count(*) FROM pg_event_trigger WHERE evtname ~ '^[!~]quorate' AND evtenabled = 'A'),
 		EXISTS (SELECT FROM pg_class c JOIN pg_roles r ON r.oid = c.relowner WHERE c.oid = to_regclass('quorate.standing') AND NOT r.rolsuper),
 		NOT EXISTS (SELECT FROM quorate.identity) AND to_regprocedure('pg_catalog.quorate_number_types()') IS NOT NULL`).Scan(&have, &listening, &demoted, &prepared)
@@ -399,7 +416,7 @@ func replaceObjects(ctx context.Context, tx pgx.Tx) error {
 	if err := showToDumps(ctx, tx); err != nil {
 		return err
 	}
-	for i, text := range texts {
+	for i, text := range objects.texts {
 		if onlyComplete && !slices.Contains(completingFiles, objectFiles[i]) {
 			continue
 		}

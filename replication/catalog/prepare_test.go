@@ -32,6 +32,7 @@ func TestInstallCompletesWhatWasPrepared(t *testing.T) {
 			(SELECT max(version) FROM quorate.version), (SELECT objects FROM quorate.version ORDER BY version DESC LIMIT 1), (SELECT count(*) FROM quorate.reported))`)
 	}
 	const writer = "SELECT xmin::text FROM pg_proc WHERE oid = 'quorate.send_contents'::regproc"
+	const wrapper = "SELECT (SELECT xmin FROM pg_depend WHERE classid = 'pg_proc'::regclass AND objid = 'pg_catalog.lo_unlink'::regproc LIMIT 1)::text"
 	for _, level := range []int{catalog.LevelMin, catalog.LevelMax} {
 		create := func(t *testing.T, name string) *pgx.Conn {
 			name = fmt.Sprint(name, level)
@@ -60,12 +61,15 @@ func TestInstallCompletesWhatWasPrepared(t *testing.T) {
 				}
 				load(t, own)
 				postgrestest.Exec(t, own, "SET LOCAL quorate.bookkeeping = on; "+tc.meanwhile)
-				before := query[string](t, own, writer)
+				before, wrapped := query[string](t, own, writer), query[string](t, own, wrapper)
 				if err := catalog.Install(ctx(t), own, options); err != nil {
 					t.Fatal(err)
 				}
 				if replaced := query[string](t, own, writer) != before; replaced != tc.replaces {
 					t.Errorf("the functions were created again: %t", replaced)
+				}
+				if replaced := query[string](t, own, wrapper) != wrapped; replaced != tc.replaces {
+					t.Errorf("the wrappers were created again: %t", replaced)
 				}
 				if got := describe(t, own); got != want {
 					t.Errorf("- direct, + prepared:\n%s", differences(want, got))

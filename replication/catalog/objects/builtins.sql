@@ -317,6 +317,5 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.allow_large_objects() RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$ SELECT quorate.unwrap_builtins() $$;
 
--- Also in a database that is about to be loaded: its defaults and views are to call the wrappers.
+-- The wrappers may be those of another version. wrapping.sql creates the present ones.
 SELECT quorate.unwrap_builtins();
-SELECT quorate.wrap_builtins();
