@@ -102,3 +102,20 @@ func counting(t *testing.T, ddl func(context.Context, *pgx.Conn, []byte) error, 
 		return nil
 	}
 }
+
+// mark_valid follows the parts of a constraint through all levels, also if it is given some of them twice, and marks no other.
+func TestMarkValidReachesAllParts(t *testing.T) {
+	p, _ := installed(t)
+	p.do(`CREATE TABLE target (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE target1 PARTITION OF target DEFAULT;
+		CREATE TABLE tree (a int CONSTRAINT named REFERENCES target, b int CONSTRAINT other REFERENCES target) PARTITION BY LIST (a);
+		CREATE TABLE branch PARTITION OF tree DEFAULT PARTITION BY LIST (b); CREATE TABLE leaf PARTITION OF branch DEFAULT`)
+	for _, named := range []string{"conrelid = 'tree'::regclass", "conrelid <> 'leaf'::regclass"} {
+		p.do("UPDATE pg_constraint SET convalidated = false WHERE contype = 'f' AND connamespace = 'public'::regnamespace",
+			"SELECT quorate.mark_valid(array_agg(oid)) FROM pg_constraint WHERE conname = 'named' AND "+named)
+		got := one[string](t, p.source, `SELECT string_agg(format('%s%s %s', conrelid::regclass, conkey, confrelid::regclass), ', ' ORDER BY conrelid, confrelid)
+			FROM pg_constraint WHERE contype = 'f' AND connamespace = 'public'::regnamespace AND convalidated`)
+		if want := "tree{1} target, tree{1} target1, branch{1} target, leaf{1} target"; got != want {
+			t.Errorf("%s: valid are %s, want %s", named, got, want)
+		}
+	}
+}
