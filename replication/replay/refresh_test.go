@@ -257,13 +257,13 @@ func TestGeneratedRefreshes(t *testing.T) {
 			"DELETE FROM src WHERE ctid = (SELECT min(ctid) FROM src WHERE g IS NULL AND %d > 0)",
 		}[random.IntN(7)], g)
 	}
-	var sum refreshed
+	differences := 0
 	for range *refreshRounds {
 		key := refreshKeys[random.IntN(len(refreshKeys))].of
 		index := []string{"(k)", "(half, k)", "(k DESC) INCLUDE (n)", "(n, k)", "(k); CREATE UNIQUE INDEX ON m (half, k)"}[random.IntN(5)]
 		t.Log(key, index)
 		p.carried(s, "DROP MATERIALIZED VIEW IF EXISTS m; DELETE FROM src; INSERT INTO src SELECT g, true, 1, '' FROM generate_series(1, 50) g",
-			"CREATE MATERIALIZED VIEW m AS SELECT "+key+" AS k, half, n, v, random() < 0.03 AS drawn FROM src; CREATE UNIQUE INDEX ON m "+index)
+			"CREATE MATERIALIZED VIEW m AS SELECT CASE WHEN g > 0 THEN "+key+" END AS k, half, n, v, random() < 0.03 AS drawn FROM src; CREATE UNIQUE INDEX ON m "+index)
 		for range 6 {
 			script := []string{"BEGIN"}
 			for range 1 + random.IntN(2) {
@@ -279,14 +279,13 @@ func TestGeneratedRefreshes(t *testing.T) {
 			script = append(script, []string{"COMMIT", "COMMIT", "COMMIT", "ROLLBACK"}[random.IntN(4)])
 			t.Log(strings.Join(script, "; "))
 			p.do(script...)
-			r := p.refreshes(s)
-			sum.differences += r.differences
+			differences += p.refreshes(s).differences
 			if random.IntN(4) == 0 {
 				p.do("VACUUM FREEZE m")
 			}
 		}
 	}
-	if sum.differences == 0 {
+	if differences == 0 {
 		t.Error("no refresh has sent a difference")
 	}
 }

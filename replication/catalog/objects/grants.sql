@@ -11,7 +11,7 @@ CREATE OR REPLACE FUNCTION quorate.public_functions() RETURNS name[] LANGUAGE sq
     announce, announces, check_fence, commit_early, enter, gate, mark_truncated, may_tag, pass, pause, quick_announce, quick_enter, quick_tag,
     refuse, refuse_second, send_tag, started, stays_here, tell_gateway, tell_id, tell_session, unmute,
     begin_own, ddl_drop, ddl_start, drop_own, is_bookkeeping, is_further, is_open, is_replay, is_sidecar, has_origin, keep_fence, loosen, may_be_own, note_dropped_owned, note_names, note_rewrite,
-    keep_former_rows, refresh_difference, refuse_apart, refuse_drop, set_notes_aside, target,
+    keep_former_rows, refuse_apart, refuse_drop, set_notes_aside, target,
     before_alter, partitioned_by_oid, keeps_snapshot, named_relation, refuse_hashed, running_alter, spelled, subcommands, weigh_rewrite, with_clock,
     lost_features, require, require_before_ddl, require_for_ddl,
     bare, end_of_statement, english_context, has_tag, nested_query, next_statement, running_query, says, split,

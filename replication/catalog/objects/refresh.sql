@@ -4,11 +4,11 @@
 -- Whenever the difference is not certain, send_contents sends all rows.
 -- See docs/decisions/schema-changes.md#a-concurrent-refresh-sends-the-difference.
 
--- keep_former_rows runs as the client after each refresh, and keeps the command's snapshot in a cursor. The cursor's query runs
--- when quorate_fence.ddl_end_capture fetches from it, and so with a superuser's rights. That is why a cursor of the client with this
--- name must go first.
+-- keep_former_rows runs after each refresh, and keeps the command's snapshot in a cursor. A cursor's query runs with the rights of
+-- the role that fetches from it. So this one gives a client nothing, and one of the client with this name must go before
+-- quorate_fence.ddl_end_capture could fetch from it.
 CREATE OR REPLACE FUNCTION quorate.keep_former_rows() RETURNS void
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     former refcursor := 'quorate_former_rows';
 BEGIN
