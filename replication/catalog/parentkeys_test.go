@@ -82,6 +82,10 @@ func TestKeysToMain(t *testing.T) {
 	}
 	placed := decide(t, own, true, 10)
 	mustOnlyRead(t, s, own, placed)
+	if owners := query[string](t, own, `SELECT string_agg(DISTINCT p.proowner::regrole::text, ' ') FROM pg_trigger t JOIN pg_proc p ON p.oid = t.tgfoid
+		WHERE t.tgrelid = 'eu.later_0'::regclass AND t.tgname LIKE 'Quorate_key%'`); owners != "keeper" {
+		t.Errorf("after a second installation the check of a key runs as %s, and not as the parent's owner", owners)
+	}
 	var arriving atomic.Pointer[string] // what main's replay brings in the next round
 	main := postgrestest.Connect(t, s, "postgres")
 	rounds := serveRounds(t, s, func(*pgx.Conn) {

@@ -14,14 +14,15 @@ import (
 // roles recognises it, and by which objects/grants.sql gives it its privileges. It stays able to connect
 // when an operator revokes that from PUBLIC. Functions that run with
 // their owner's rights must be a superuser's: an earlier installation may have left them
-// to a role that is none any more.
+// to a role that is none any more. The check of a foreign key stays with the parent's owner: see quorate.make_key_check.
 func entrust(ctx context.Context, tx pgx.Tx) error {
 	_, err := tx.Exec(ctx, `DO $$ DECLARE f regprocedure; BEGIN
 		IF (SELECT pg_get_userbyid(nspowner) <> session_user FROM pg_namespace WHERE nspname = 'quorate') THEN
 			EXECUTE format('ALTER SCHEMA quorate OWNER TO %I', session_user);
 		END IF;
 		FOR f IN SELECT p.oid FROM pg_proc p JOIN pg_roles r ON r.oid = p.proowner
-				WHERE (p.pronamespace IN ('quorate'::regnamespace, 'quorate_fence'::regnamespace) OR p.oid = to_regprocedure('pg_catalog.quorate_number_types()')) AND NOT r.rolsuper LOOP
+				WHERE (p.pronamespace IN ('quorate'::regnamespace, 'quorate_fence'::regnamespace) OR p.oid = to_regprocedure('pg_catalog.quorate_number_types()')) AND NOT r.rolsuper
+				  AND p.proname !~ '^key_[0-9a-f]{32}$' LOOP
 			EXECUTE format('ALTER FUNCTION %s OWNER TO CURRENT_USER', f);
 		END LOOP;
 		IF session_user <> current_user THEN

@@ -54,7 +54,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
         UNION ALL SELECT 'pg_foreign_server', oid, xmin, NULL, srvname, NULL FROM pg_foreign_server WHERE srvowner = owner
         UNION ALL SELECT 'pg_publication', oid, xmin, NULL, pubname, NULL FROM pg_publication WHERE pubowner = owner
         UNION ALL SELECT 'pg_largeobject', oid, xmin, NULL, oid::text, NULL FROM pg_largeobject_metadata WHERE lomowner = owner) o (catalog, oid, xmin, schema, name, detail)
-      LEFT JOIN pg_namespace n ON n.oid = o.schema WHERE (n.nspname ~ '^pg_temp_') IS NOT TRUE
+      LEFT JOIN pg_namespace n ON n.oid = o.schema WHERE (n.nspname ~ '^pg_temp_|^quorate_fence$') IS NOT TRUE -- see quorate.make_key_check
 $$;
 
 -- age_of_reassignment returns the age of the transaction that has given an object to another role. That
