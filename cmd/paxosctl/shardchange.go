@@ -30,9 +30,17 @@ func shardSetCommand(a *addressing) *cobra.Command {
 
 func shardMoveSchemaCommand(a *addressing) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:     "move SCHEMA... --to SHARD",
-		Short:   "Give schemas to another shard",
-		Long:    "Give schemas to another shard, or to main. No rows are copied: every region has them.\nIt is refused if a foreign key or the like would join two shards.\n\n" + shardChangeHelp,
+		Use:   "move SCHEMA... --to SHARD",
+		Short: "Give schemas to another shard",
+		Long: `Give schemas to another shard, or to main. No rows are copied: every region has them.
+A shard's tables may have foreign keys to main. The move is refused if any other foreign key,
+or the like, would join two shards. Several such commands take turns.
+
+Schemas of main join a shard that keeps its log: only their own writes pause. The command waits
+up to 10 s for open transactions that have written in them or have changed any schema.
+
+Any other move folds the shards concerned, so their writes pause for a moment before and after,
+and their unlogged tables are emptied. So does a move of only some partitions of a table.`,
 		Example: "  paxosctl shard move billing --to us --dry-run\n  paxosctl shard move tenant_17 tenant_18 --to eu",
 		Args:    usage(cobra.MinimumNArgs(1)),
 	}

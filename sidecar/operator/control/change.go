@@ -23,6 +23,9 @@ import (
 // interrupted one leaves no shard folded, and no schema between two shards.
 const stepWithin = time.Minute
 
+// turnWithin bounds how long a command waits for earlier ones, as those of other sign-ups do.
+const turnWithin = 90 * time.Second
+
 // wholeStep returns the context of such a step.
 func wholeStep(command context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(command), stepWithin)
@@ -132,10 +135,12 @@ func (p *Placer) movedSchemas(r *controlpb.ChangeRequest) []string {
 
 // change folds the shards concerned, logs their new definitions, and unfolds those that were apart. Schemas of main join a shard without that.
 func (p *Placer) change(ctx context.Context, r *controlpb.ChangeRequest, say report) error {
-	if !p.changing.TryLock() {
-		return errors.New("another command is changing shards: run this one again when that has ended")
+	queued, cancel := context.WithTimeout(ctx, turnWithin)
+	defer cancel()
+	if p.changing.Acquire(queued, 1) != nil {
+		return errors.New("other commands are still changing shards: run this one again when they have ended")
 	}
-	defer p.changing.Unlock()
+	defer p.changing.Release(1)
 	changes, err := p.plan(r)
 	if err != nil || len(changes) == 0 {
 		return err

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -42,15 +43,15 @@ type Placer struct {
 	clients    shard.Clients
 	begun      time.Time // when this process began
 	migrations migrations
-	changing   sync.Mutex // held by a command that changes definitions
-	moving     sync.Map   // by shard, a chan struct{} that holds a token while a command moves it between logs
+	changing   *semaphore.Weighted // held by a command that changes definitions
+	moving     sync.Map            // by shard, a chan struct{} that holds a token while a command moves it between logs
 }
 
 // NewPlacer returns a Placer.
 func NewPlacer(cfg *config.Config, clusterID uint64, shards Shards, clients shard.Clients) *Placer {
 	return &Placer{
 		cfg: cfg, clusterID: clusterID, shards: shards, main: shards.Main(), clients: clients,
-		begun: time.Now(), migrations: migrations{claims: make(map[string]migration)},
+		begun: time.Now(), changing: semaphore.NewWeighted(1), migrations: migrations{claims: make(map[string]migration)},
 	}
 }
 
