@@ -277,7 +277,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RAISE EXCEPTION USING ERRCODE = '0A000',
         MESSAGE = format('cannot execute %s: this transaction has written in shard %s', command, wrote),
-        HINT = 'A transaction writes in one shard. Commit first, or keep both tables in one shard.';
+        HINT = 'A transaction writes in one shard. Commit first, keep both tables in one shard, or fold the shards meanwhile with "paxosctl shard migrate --all -- COMMAND".';
 END $$;
 
 -- unfenced lists the tables that need a fence and have none, or one that is partly

@@ -88,6 +88,18 @@ SELECT 'pg_catalog.pg_proc'::pg_catalog.regclass, 'quorate_fence.keep_key()'::pg
 CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.main_rounds;
 CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.round_wanted;
 
+-- blocks_replay reports whether replay waits for a lock of this session, directly or behind other sessions.
+CREATE OR REPLACE FUNCTION quorate.blocks_replay() RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+BEGIN
+    PERFORM pg_stat_clear_snapshot();
+    RETURN EXISTS (
+        WITH RECURSIVE awaited (pid) AS (
+            SELECT a.pid FROM pg_stat_get_activity(NULL) a WHERE a.application_name = 'quorate replay' AND a.wait_event_type = 'Lock'
+            UNION SELECT unnest(pg_blocking_pids(a.pid)) FROM awaited a)
+        SELECT FROM awaited a WHERE a.pid = pg_backend_pid());
+END $$;
+
 -- await_parents returns when this database has every key that was acknowledged before the statement began.
 CREATE OR REPLACE FUNCTION quorate.await_parents(parent regclass) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -95,12 +107,18 @@ DECLARE
     began    CONSTANT text := extract(epoch FROM statement_timestamp());
     deadline CONSTANT timestamptz := clock_timestamp() + interval '10 s';
     wanted   CONSTANT bigint := (coalesce(pg_sequence_last_value('quorate.main_rounds'), 0) + 3) / 2 * 2;
+    looks    integer := 0;
 BEGIN
     IF current_setting('quorate.parents_as_of', true) IS DISTINCT FROM began THEN
         WHILE coalesce(pg_sequence_last_value('quorate.main_rounds'), 0) < wanted LOOP
             IF clock_timestamp() > deadline THEN
                 RAISE serialization_failure USING MESSAGE = format('cannot tell whether %s has the row that a foreign key refers to', parent),
                     DETAIL = 'This region lacks the row, and has not caught up with shard main within 10 s.', HINT = 'See "paxosctl status", and repeat the transaction.';
+            END IF;
+            looks := looks + 1;
+            IF looks % 50 = 0 AND quorate.blocks_replay() THEN -- PostgreSQL does not know that this session waits for replay
+                RAISE deadlock_detected USING MESSAGE = 'deadlock detected', HINT = 'The transaction might succeed if retried.',
+                    DETAIL = format('This transaction waits for a row of %s from shard main, whose replay waits for a lock of this transaction.', parent);
             END IF;
             PERFORM quorate.setval('quorate.round_wanted', wanted) WHERE coalesce(pg_sequence_last_value('quorate.round_wanted'), 0) < wanted;
             PERFORM pg_sleep(0.002);

@@ -590,7 +590,7 @@ BEGIN
         RETURN;
     END IF;
     PERFORM quorate.await_joins(tag, NULL);
-    FOR reached IN SELECT r.shard, r.apart, min(r.object) AS object FROM (
+    FOR reached IN SELECT r.shard, r.apart, coalesce(min(r.object) FILTER (WHERE NOT r.object ^@ '"Quorate_'), min(r.object)) AS object FROM (
         SELECT s.name, s.apart, d.object_identity FROM pg_event_trigger_dropped_objects() d JOIN quorate.shard s
             ON (d.schema_name = ANY (s.schemas) OR d.address_names[1] = ANY (s.schemas)) AND NOT d.is_temporary AND (d.object_type <> 'rule' OR d.object_name IS DISTINCT FROM '_RETURN')
            AND d.object_type <> 'view' -- a table does not change when it leaves a publication, but what its consumers get does
