@@ -200,7 +200,7 @@ func (c *Cluster) awaitPreferred(region string) {
 				return fmt.Errorf("%q leads shard %s, which prefers %s", shard.Leader, shard.Name, shard.PreferredLeader)
 			}
 			for _, v := range c.views(ctx, shard.Name) { // The former leader ends sessions until it follows.
-				if state := v.Own().State; v.Region != shard.Leader && state != admin.StateFollowing {
+				if state := v.Own().State; v.Region != shard.Leader && state != admin.StateFollowing && state != admin.StateGateway {
 					return fmt.Errorf("%s is %s in shard %s", v.Region, state, shard.Name)
 				}
 			}
