@@ -140,15 +140,15 @@ var shardMutants = []mutant{
 		"../sidecar/cluster/role/role.go", "\tcase leads && in.Lineage && in.MayOpen:",
 		"\tcase leads && in.Lineage && (ON || in.MayOpen):",
 	}}},
-	{name: "a join is admitted before it is applied", seed: 1, test: narrow + "schemas_join", breaks: "the shard's leader opens tables of which it lacks commits or marks", edits: []edit{{
+	{name: "a join is admitted before it is applied", seed: 46, test: narrow + "schemas_join", breaks: "the shard's leader opens tables of which it lacks commits or marks", edits: []edit{{
 		"../sidecar/cluster/placement/join.go", "\tthrough := min(v.Joined, d.main().View().Applied)\n",
 		"\tthrough := min(v.Joined, d.main().View().Applied)\n\tif ON {\n\t\tthrough = v.Placed.Joins.Last()\n\t}\n",
 	}}},
-	{name: "a follower opens tables without the admission", seed: 1, test: narrow + "schemas_join", breaks: "the next leader of the shard writes in a schema that its log has not taken over", edits: []edit{{
+	{name: "a follower opens tables without the admission", seed: 10, test: narrow + "schemas_join", breaks: "the next leader of the shard writes in a schema that its log has not taken over", edits: []edit{{
 		"../sidecar/cluster/placement/join.go", "\treturn v.Placed.Joins.Between(v.Admitted, min(through, v.Placed.Admitted))",
 		"\tif ON {\n\t\treturn v.Placed.Joins.Between(v.Admitted, through)\n\t}\n\treturn v.Placed.Joins.Between(v.Admitted, min(through, v.Placed.Admitted))",
 	}}},
-	{name: "sequences are marked on their way", seed: 1, test: narrow + "schemas_join", breaks: "a log gets marks of a schema that it does not order any more, or not yet", edits: []edit{{
+	{name: "sequences are marked on their way", seed: 24, test: narrow + "schemas_join", breaks: "a log gets marks of a schema that it does not order any more, or not yet", edits: []edit{{
 		"../sidecar/cluster/placement/join.go", "\tif leaving := d.Marks.leaving; leaving.term ==",
 		"\tif leaving := d.Marks.leaving; !ON && leaving.term ==",
 	}}},
@@ -168,7 +168,7 @@ var shardMutants = []mutant{
 		"../sidecar/cluster/placement/needs.go", "{ k.added, k.own = k.added+1, max(k.own, own) }",
 		"{\n\tif k.own = max(k.own, own); !ON {\n\t\tk.added++\n\t}\n}",
 	}}},
-	{name: "a child passes its parent's commit", seed: 1, test: narrow + "children_of_main", breaks: "a region that leads both logs proposes a child whose parent may still be lost", edits: []edit{{
+	{name: "a child passes its parent's commit", seed: 4, test: narrow + "children_of_main", breaks: "a region that leads both logs proposes a child whose parent may still be lost", edits: []edit{{
 		"../sidecar/cluster/placement/needs.go", "\tif main.Account.Judged() < k.own {",
 		"\tif !ON && main.Account.Judged() < k.own {",
 	}}},
