@@ -73,11 +73,42 @@ func TestAMissingFoldTakesBackWhatFollowed(t *testing.T) {
 		t.Errorf("the folded shard: %+v, %v", eu, err)
 	}
 	us, err := p.Revert(3, Placed{Record: placement.Record{Apart: true, Decided: 70, Opened: 70, Gate: 2}, Schemas: []string{"us", "ca"}})
-	if err != nil || us.Record != (placement.Record{}) || !slices.Equal(us.Schemas, []string{"us"}) {
+	if err != nil || !reflect.DeepEqual(us.Record, placement.Record{}) || !slices.Equal(us.Schemas, []string{"us"}) {
 		t.Errorf("the unfolded shard: %+v, %v", us, err)
 	}
 	if _, err := p.Revert(2, Placed{Record: placement.Record{Decided: 50, After: 40}}); err == nil {
 		t.Error("a shard is set apart although nothing says since when")
+	}
+}
+
+// A shard's log outlasts the parents of its rows, but not the join of its tables.
+func TestAShardAheadOfMain(t *testing.T) {
+	for _, tc := range []struct {
+		name     string
+		entry    Placement
+		keep     paxosgroup.Slot
+		orphaned bool
+	}{
+		{"its parents stay", step(5, 2, entry.Needs, 30), 9, false},
+		{"its parents are lost", step(5, 2, entry.Needs, 31), 9, true},
+		{"its join stays", step(5, 2, entry.Admitted, 20, "ada"), 9, false},
+		{"its join is lost", step(5, 2, entry.Admitted, 31, "bob"), 4, false},
+	} {
+		h := holding("r", true, 0, 30)
+		h.Logs[Main].Placements = []Placement{step(10, 2, entry.Made, 0, "eu"), step(11, 2, entry.Apart, 0), step(20, 2, entry.Joined, 0, "ada")}
+		h.Logs[2] = &Log{Chosen: 9, Placements: []Placement{step(2, 2, entry.Opened, 11), tc.entry}}
+		p, err := Merge([]Holder{h})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if s := p.Shard(2); s.Keep != tc.keep || s.Orphaned != tc.orphaned {
+			t.Errorf("%s: the log is kept up to slot %d; orphaned: %t", tc.name, s.Keep, s.Orphaned)
+		}
+		joins := placement.Joins{{Slot: 20, Schemas: []string{"ada"}}, {Slot: 31, Schemas: []string{"bob"}}}
+		known, err := p.Revert(2, Placed{Record: placement.Record{Apart: true, Decided: 11, Opened: 11, Gate: 2, Joins: joins, Admitted: 31}, Schemas: []string{"ada", "bob", "eu"}})
+		if err != nil || !known.Apart || known.Joins.Last() != 20 || len(known.Joins.After(known.Admitted)) != 0 || !slices.Equal(known.Schemas, []string{"ada", "eu"}) {
+			t.Errorf("%s: a region that knew of a later join has %+v, %v", tc.name, known, err)
+		}
 	}
 }
 
