@@ -116,7 +116,7 @@ func TestMigrate(t *testing.T) {
 	}
 }
 
-// severalShards has the placements of shards by their names, and refuses to fold one of them.
+// severalShards has the placements of shards by their names, and reports a failure when it has folded one of them.
 type severalShards struct {
 	adminpb.UnimplementedShardsServer
 	of      map[string]*placements
@@ -134,10 +134,11 @@ func (s *severalShards) List(context.Context, *adminpb.ShardListRequest) (*admin
 }
 
 func (s *severalShards) Place(ctx context.Context, r *adminpb.ShardPlaceRequest) (*adminpb.ShardPlaceResponse, error) {
+	reply, err := s.of[r.GetName()].Place(ctx, r)
 	if r.GetStep() == "fold" && r.GetName() == s.refuses {
-		return nil, status.Error(codes.FailedPrecondition, "its leader is behind")
+		return nil, status.Error(codes.FailedPrecondition, "main's leader has changed")
 	}
-	return s.of[r.GetName()].Place(ctx, r)
+	return reply, err
 }
 
 func TestMigrateAll(t *testing.T) {
@@ -146,10 +147,10 @@ func TestMigrateAll(t *testing.T) {
 		code, lines               int
 	}{
 		{name: "done", out: "out\n", steps: "[] [fold unfold] [fold unfold]", code: 7, lines: 3},
-		{name: "the last shard cannot be folded", refuses: "us", steps: "[] [fold unfold] []", code: exitError},
+		{name: "the last fold fails", refuses: "us", steps: "[] [fold unfold] [fold unfold]", code: exitError},
 	} {
 		s := &severalShards{of: map[string]*placements{"asia": {}, "eu": {apart: true}, "us": {apart: true}}, refuses: tc.refuses}
-		out, said, err := migrateAt(t, s, []string{"--all", "-o", "json", "--timeout", "100ms"}, "sh", "-c", "echo out; exit 7")
+		out, said, err := migrateAt(t, s, []string{"--all", "-o", "json"}, "sh", "-c", "echo out; exit 7")
 		if steps := fmt.Sprint(s.of["asia"].steps, s.of["eu"].steps, s.of["us"].steps); out != tc.out || steps != tc.steps || exitCode(err) != tc.code {
 			t.Errorf("%s: stdout %q, steps %s, and %v", tc.name, out, steps, err)
 		}
