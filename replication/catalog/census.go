@@ -249,7 +249,7 @@ func UseOf(ctx context.Context, conn *pgx.Conn, database, process uint32) (u Use
 // EndClients terminates the sessions of clients in a database that stays open, and returns when there is none.
 //
 // While a database is created, each confirmation calls it. Usually there is no client, and a prepared statement finds that
-// out. The statement that terminates sessions is planned anew each time, which takes far longer.
+// out. The statement that terminates sessions is planned at each call, which takes far longer.
 func EndClients(ctx context.Context, conn *pgx.Conn, database string) error {
 	var some bool
 	if err := conn.QueryRow(ctx, "SELECT EXISTS ("+candidates+everyClient+")", database).Scan(&some); err != nil {
