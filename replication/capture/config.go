@@ -44,7 +44,7 @@ type Config struct {
 	// WantsSnapshot is called for each message with entry.WantsSnapshotPrefix, and must not wait; nil: nobody wants to know.
 	WantsSnapshot func()
 	// AddsKeys is called at the commit of a transaction that has a message with entry.KeysPrefix, before the Handler gets the
-	// commit. replayed says that replay has written it. It must not wait; nil: nobody wants to know.
+	// commit. replayed says that it makes no entry, as when replay has written it. It must not wait; nil: nobody wants to know.
 	AddsKeys func(end entry.LSN, replayed bool)
 	// HeldUp is called after a large transaction for which another commit has waited a second or
 	// more, by the read loop or by Stream.Confirm; nil: nobody wants to know.

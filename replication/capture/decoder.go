@@ -467,8 +467,8 @@ func (d *decoder) commit(ctx context.Context, end entry.LSN) error {
 	d.tx = transaction{}
 	d.handed = end
 	d.reportReplayed(&tx)
-	if tx.addsKeys && d.addsKeys != nil && (tx.replayed || tx.disposition != 0) {
-		d.addsKeys(end, tx.replayed)
+	if tx.addsKeys && d.addsKeys != nil { // The blocks of a replayed transaction may not have named its origin.
+		d.addsKeys(end, tx.disposition == 0)
 	}
 	if tx.disposition == 0 {
 		return d.handler.Position(ctx, end)

@@ -127,16 +127,21 @@ func TestTenants(t *testing.T) {
 		postgrestest.Exec(t, conn, "ROLLBACK", bill(user))
 	})
 	c.scenario(t, "no region shows a child before its parent", func(t *testing.T, c *Cluster) {
-		c.AwaitEqual()
-		release := c.holdUsers(t, "r3")
-		postgrestest.Exec(t, c.session("r2", "eu"), bill(addUser(t, c)))
-		c.Eventually(time.Minute, "r3 knows that the child is chosen", func(ctx context.Context) error { return c.knowsChosen(ctx, "r3", "eu") })
-		c.awaitValue([]string{"r1"}, "the child", fmt.Sprintf("SELECT count(*)::int FROM eu.invoices WHERE buyer = %d", users), 1)
-		if n := query[int](c, "r3", orphansOfEU); n != 0 {
-			t.Errorf("r3 shows %d children without a parent", n)
+		c.Exec("r1", "CREATE TABLE big (id int, v text)")
+		for _, rows := range []int{0, 30_000} { // a large transaction travels while it runs
+			c.AwaitEqual()
+			release := c.holdUsers(t, "r3")
+			users++
+			c.Exec("r1", fmt.Sprintf("INSERT INTO users VALUES (%d); %s", users, bulkRows("big", 1, rows)))
+			postgrestest.Exec(t, c.session("r2", "eu"), bill(users))
+			c.Eventually(time.Minute, "r3 knows that the child is chosen", func(ctx context.Context) error { return c.knowsChosen(ctx, "r3", "eu") })
+			c.awaitValue([]string{"r1"}, "the child", fmt.Sprintf("SELECT count(*)::int FROM eu.invoices WHERE buyer = %d", users), 1)
+			if n := query[int](c, "r3", orphansOfEU); n != 0 {
+				t.Errorf("r3 shows %d children without a parent", n)
+			}
+			release()
 		}
-		release()
-		c.AwaitEqual()
+		c.Exec("r1", "DROP TABLE big")
 	})
 	c.scenario(t, "a parent is deleted while the shard is folded", func(t *testing.T, c *Cluster) {
 		remove := fmt.Sprintf("DELETE FROM users WHERE id = %d", addUser(t, c))
