@@ -145,3 +145,43 @@ func TestSmallChangesDoNotReadTheSchema(t *testing.T) {
 		t.Errorf("%d tables have no fence", n)
 	}
 }
+
+// A concurrent command has several transactions, so its reads are counted in the database's statistics.
+func TestConcurrentCommandsDoNotReadTheSchema(t *testing.T) {
+	t.Parallel()
+	const others = 300
+	r := newRegions(t, postgrestest.Start(t, map[string]string{"autovacuum": "off"}), "concurrent commands beside many objects")
+	rowsRead := func() int64 {
+		postgrestest.Exec(t, r.client, "SELECT pg_stat_force_next_flush()")
+		return query[int64](t, r.client, `SELECT sum(seq_tup_read + idx_tup_fetch)::bigint FROM pg_stat_sys_tables WHERE relname IN ('pg_index', 'pg_inherits')`)
+	}
+	commands := []string{"CREATE INDEX CONCURRENTLY ON @.part (id)", "ALTER TABLE @.whole DETACH PARTITION @.part CONCURRENTLY"}
+	schemas := 0
+	// leastRead returns the least that each command reads in three rounds, because other sessions report their reads late.
+	leastRead := func() map[string]int64 {
+		least := map[string]int64{}
+		for range 3 {
+			schemas++
+			in := strings.NewReplacer("@", fmt.Sprint("s", schemas)).Replace
+			postgrestest.Exec(t, r.client, in("CREATE SCHEMA @"), in("CREATE TABLE @.whole (id int) PARTITION BY LIST (id)"), in("CREATE TABLE @.part PARTITION OF @.whole FOR VALUES IN (1)"))
+			for _, command := range commands {
+				before := rowsRead()
+				postgrestest.Exec(t, r.client, in(command))
+				rows := rowsRead() - before
+				if known, counted := least[command]; !counted || rows < known {
+					least[command] = rows
+				}
+			}
+		}
+		return least
+	}
+	alone := leastRead()
+	postgrestest.Exec(t, r.client, fmt.Sprintf(`SET LOCAL quorate.bookkeeping = on; CREATE TABLE parent (id int PRIMARY KEY) PARTITION BY LIST (id);
+		DO $$ BEGIN FOR i IN 1..%d LOOP EXECUTE format('CREATE TABLE p%%1$s PARTITION OF parent FOR VALUES IN (%%1$s)', i); END LOOP; END $$;
+		SELECT quorate.protect_all()`, others))
+	for command, rows := range leastRead() {
+		if rows-alone[command] >= others*2/3 {
+			t.Errorf("%s reads %d rows instead of %d", command, rows, alone[command])
+		}
+	}
+}

@@ -120,18 +120,21 @@ BEGIN
 END $$;
 
 -- first_commit records the index that the transaction has begun, and sends the detaching that it has begun. The index
--- is sent only if its build fails, because followers build ahead meanwhile.
+-- is sent only if its build fails, because followers build ahead meanwhile. No event has named the table yet, but the
+-- transaction has locked it.
 CREATE OR REPLACE FUNCTION quorate.first_commit() RETURNS trigger
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET standard_conforming_strings = on SET enable_seqscan = off SET jit = off AS $$
 DECLARE
-    begun record;
-    shard text;
+    locked CONSTANT oid[] := ARRAY(SELECT DISTINCT l.relation FROM pg_locks l WHERE l.pid = pg_backend_pid() AND l.locktype = 'relation');
+    begun  record;
+    shard  text;
 BEGIN
     INSERT INTO quorate.unfinished (relation, object, name, state)
     SELECT i.indrelid, x.object, x.name, 'building' FROM pg_index i, quorate.indexes_of(i.indrelid) x
-     WHERE NOT i.indisvalid AND i.xmin = pg_current_xact_id()::xid AND x.object = i.indexrelid;
-    FOR begun IN SELECT h.inhparent, h.inhrelid FROM pg_inherits h JOIN pg_class c ON c.oid = h.inhparent AND c.relpersistence <> 't'
-                  WHERE h.inhdetachpending AND h.xmin = pg_current_xact_id()::xid LOOP
+     WHERE i.indrelid = ANY (locked) AND NOT i.indisvalid AND i.xmin = pg_current_xact_id()::xid AND x.object = i.indexrelid;
+    FOR begun IN SELECT h.inhparent, h.inhrelid FROM pg_inherits h
+                  WHERE h.inhparent = ANY (locked) AND h.inhdetachpending AND h.xmin = pg_current_xact_id()::xid
+                    AND (SELECT c.relpersistence FROM pg_class c WHERE c.oid = h.inhparent) <> 't' LOOP
         IF EXISTS (SELECT FROM quorate.live_shard) THEN
             FOREACH shard IN ARRAY ARRAY[quorate.shard_of(begun.inhparent), quorate.shard_of(begun.inhrelid)] LOOP
                 IF quorate.log_of(shard) <> quorate.shard() THEN
