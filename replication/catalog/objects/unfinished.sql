@@ -74,19 +74,19 @@ SET DateStyle = 'ISO' SET IntervalStyle = 'postgres' SET TimeZone = 'UTC' SET ex
                        'using', substring(pg_get_indexdef(x.object) FROM '^CREATE (?:UNIQUE )?INDEX (?:"[^"]*"|[^" ])+ ON (?:"[^"]*"|[^" ])+ USING (.*)$'),
                        'functions', ARRAY(SELECT DISTINCT f[1]::oid::regprocedure::text
                                             FROM regexp_matches(concat(i.indexprs::text, i.indpred::text), ':(?:funcid|opfuncid) (\d+)', 'g') f WHERE f[1]::oid >= 16384))
-              FROM quorate.indexes_of(relation) x JOIN pg_index i ON i.indexrelid = x.object JOIN pg_class c ON c.oid = x.object
-              LEFT JOIN pg_tablespace s ON s.oid = c.reltablespace
+              FROM quorate.indexes_of(relation) x, LATERAL (SELECT * FROM pg_index i WHERE i.indexrelid = x.object OFFSET 0) i,
+                   LATERAL (SELECT c.reltablespace FROM pg_class c WHERE c.oid = x.object OFFSET 0) c LEFT JOIN pg_tablespace s ON s.oid = c.reltablespace
              WHERE x.object = ANY (objects) AND (x.state <> 'valid'
                 OR NOT EXISTS (SELECT FROM pg_constraint k WHERE k.conrelid = relation AND k.conindid = x.object AND k.contype <> 'f')
                    AND NOT EXISTS (SELECT FROM pg_depend d, quorate.settings_read(d.refclassid, d.refobjid, '{}')
-                                    WHERE d.classid = 'pg_class'::regclass AND d.objid = x.object AND d.refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass)))
+                                    WHERE d.classid = 'pg_class'::regclass AND d.objid = x.object AND d.refclassid IN ('pg_proc'::regclass, 'pg_operator'::regclass) OFFSET 0))
              ORDER BY x.object),
         'detaching', ARRAY(
             SELECT jsonb_build_object('partition', h.inhrelid::regclass::text, 'checks', ARRAY(
                        SELECT jsonb_build_object('name', k.conname, 'definition', pg_get_constraintdef(k.oid))
                          FROM pg_constraint k WHERE k.conrelid = h.inhrelid AND k.contype = 'c' AND k.convalidated AND k.coninhcount = 0 ORDER BY k.oid))
               FROM pg_inherits h WHERE h.inhparent = relation AND h.inhdetachpending AND h.inhrelid = ANY (objects)))
-      FROM pg_class t JOIN pg_namespace n ON n.oid = t.relnamespace WHERE t.oid = relation
+      FROM pg_class t, LATERAL (SELECT n.nspname FROM pg_namespace n WHERE n.oid = t.relnamespace OFFSET 0) n WHERE t.oid = relation
 $$;
 
 -- send_table_state sends all of a table's state. A transaction that keeps its snapshot may not see all indexes.
