@@ -226,7 +226,7 @@ var mutantsOfShards = []mutant{
 		name:   "a repair lets clients in early",
 		breaks: "clients can connect to a database as soon as one of the shards to repair is right again",
 		edits: []edit{
-			{"sidecar/region/rewind.go", "\tfor part, commits := range due {\n", "\tfor part, commits := range due {\n\t\tif ON && done.Touched > 0 {\n\t\t\tif err := c.server.AllowConnections(ctx); err != nil {\n\t\t\t\treturn done, err\n\t\t\t}\n\t\t\ttime.Sleep(100 * time.Millisecond)\n\t\t}\n"},
+			{"sidecar/region/rewind.go", "\t\tleft--\n", "\t\tleft--\n\t\tif ON && done.Touched > 0 {\n\t\t\tif err := c.server.AllowConnections(ctx); err != nil {\n\t\t\t\treturn done, err\n\t\t\t}\n\t\t\ttime.Sleep(100 * time.Millisecond)\n\t\t}\n"},
 		},
 		tests: []string{"test/cluster TestRewind/repair_among_replays"},
 	},
