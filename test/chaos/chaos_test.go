@@ -42,7 +42,7 @@ var (
 	shortGames = []game{
 		{seed: 449512, short: true, features: features{withFiveRegions, withEarlyCommits, withSequences, withOutcomes, withFragments, withShapes, withPgbench,
 			withLargeObjects, withListeners, withSubscriber, withAwkward, withKeptSessions}},
-		{seed: 5022077, short: true, features: features{withShards, withEarlyCommits, withReads, withSequences, withOutcomes, withFragments, withSubscriber, withBackups}},
+		{seed: 5022077, short: true, features: features{withShards, withEarlyCommits, withReads, withSequences, withOutcomes, withFragments, withSubscriber, withBackups, withTenants}},
 	}
 	// releaseSeeds draw their features.
 	releaseSeeds = []uint64{449512, 5022077, 11731544, 207, 398}
@@ -235,6 +235,18 @@ func (r *run) prepare() {
 	if r.features.has(withDatabases) {
 		r.createFurther()
 	}
+	r.createTables()
+	if r.features.has(withSubscriber) {
+		r.subscriber = r.subscribe()
+	}
+	r.AwaitEqual()
+	if r.features.has(withBackups) {
+		r.Backup(true)
+	}
+}
+
+// createTables creates the objects of the workloads, while the shards are still folded.
+func (r *run) createTables() {
 	for _, s := range r.shards {
 		statements := []string{"SET search_path = " + s.schema()}
 		for _, w := range s.works {
@@ -242,12 +254,8 @@ func (r *run) prepare() {
 		}
 		r.Exec(r.Leader(), statements...)
 	}
-	if r.features.has(withSubscriber) {
-		r.subscriber = r.subscribe()
-	}
-	r.AwaitEqual()
-	if r.features.has(withBackups) {
-		r.Backup(true)
+	if r.features.hasTenants() {
+		workloadOf[*tenants](r).settle()
 	}
 }
 

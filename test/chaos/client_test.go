@@ -65,7 +65,8 @@ type client struct {
 	unwaited bool // the transaction's commit does not
 	collides bool // its transactions may find a key that is there already
 
-	gaveUp bool // it has run out of patience with the transaction
+	gaveUp bool   // it has run out of patience with the transaction
+	code   string // of the error that has ended the transaction; empty: none
 
 	database string // a further one; empty: the first
 
@@ -172,14 +173,22 @@ func (c *client) rest(ctx context.Context, most time.Duration) {
 
 // drop leaves the session and the region: the client continues in another one.
 func (c *client) drop() {
+	c.close()
+	c.run.notLeading(c.region)
+}
+
+// close ends the session, if there is one.
+func (c *client) close() {
 	if c.conn != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 		defer cancel()
 		c.conn.Close(ctx)
 		c.conn = nil
 	}
-	c.run.notLeading(c.region)
 }
+
+// missesParent reports whether a foreign key has refused the last transaction.
+func (c *client) missesParent() bool { return c.code == "23503" }
 
 // The steps of a transaction return errRollBack to roll it back.
 var errRollBack = errors.New("meant to be rolled back")
@@ -237,7 +246,7 @@ func (c *client) single(ctx context.Context, sql string, args ...any) outcome {
 
 // attempt runs a function in a session, if it gets one before ctx ends.
 func (c *client) attempt(ctx context.Context, do func(ctx context.Context) outcome) outcome {
-	if c.permitted = false; !c.ready(ctx) {
+	if c.permitted, c.code = false, ""; !c.ready(ctx) {
 		return aborted
 	}
 	for c.run.locking.Load() && ctx.Err() == nil {
@@ -307,6 +316,7 @@ func (c *client) failed(ctx context.Context, err error) {
 		}
 	}
 	if errors.As(err, &pg) {
+		c.code = pg.Code
 		c.run.count("errors "+pg.Code, 1)
 	}
 	if errors.As(err, &pg) && pg.Code == "23505" && !c.collides {

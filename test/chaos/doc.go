@@ -33,6 +33,8 @@
 //     balances agree with it in every read of any region;
 //   - rows that are hard to replay or to restore are the same in every region, and no
 //     read finds a child without its parent;
+//   - no read and no restore finds a child in a shard without its parent in main, and no child
+//     of an acknowledged parent is refused. A schema that joins a shard does not fold it;
 //   - acknowledged commands on roles, schema changes and writes to large objects have
 //     taken effect; REASSIGN OWNED and DROP OWNED have reached what was there before
 //     them, and nothing that came after;

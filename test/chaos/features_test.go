@@ -44,13 +44,14 @@ const (
 	withDatabases        feature = "databases"
 	withDatabaseCommands feature = "database-commands"
 	withTemporaryTables  feature = "temporary-tables"
+	withTenants          feature = "tenants"
 )
 
 // everyFeature has them all. README.md describes each.
 var everyFeature = features{
 	withFiveRegions, withShards, withMembers, withEarlyCommits, withReads, withSequences, withOutcomes, withFragments, withShapes, withPgbench,
 	withRoles, withManyRoles, withLeftovers, withOwners, withDDL, withLargeObjects, withListeners, withSubscriber, withFeed, withBackups, withUpkeep, withAwkward,
-	withComparison, withKeptSessions, withSmallDisks, withDatabases, withDatabaseCommands, withTemporaryTables,
+	withComparison, withKeptSessions, withSmallDisks, withDatabases, withDatabaseCommands, withTemporaryTables, withTenants,
 }
 
 // features are those that are switched on.
@@ -105,6 +106,9 @@ func (on features) regions() int {
 	}
 	return 3
 }
+
+// hasTenants reports whether schemas join shards, which needs some.
+func (on features) hasTenants() bool { return on.has(withTenants) && on.has(withShards) }
 
 // hasFailingDisks reports whether the logs lie on disks that can fail. These are laid out for five regions.
 func (on features) hasFailingDisks() bool { return *withDisks && on.regions() >= 5 }
@@ -224,6 +228,7 @@ func TestFixedSeedsCoverTheFeatures(t *testing.T) {
 	cover(withShards, withEarlyCommits, withReads, withSequences, withSubscriber, withBackups)
 	cover(withRoles, withLeftovers, withOwners, withLargeObjects, withBackups)
 	cover(withMembers, withShards)
+	cover(withShards, withTenants, withBackups)
 	cover(withKeptSessions, withShards, withEarlyCommits)
 	for _, f := range slices.Concat(featuresOfRows(1), featuresOfRows(3)) {
 		if !slices.ContainsFunc(shortGames, func(g game) bool { return g.features.has(f) }) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -23,6 +24,13 @@ func TestKilledAtEachStepOfFold(t *testing.T) {
 	killAtEachStep(t, 3, shardPoints, func(*run) {})
 }
 
+// TestKilledAtEachStepOfJoin does the same at each step in which a tenant's schema joins a shard, while clients write in that schema.
+func TestKilledAtEachStepOfJoin(t *testing.T) {
+	postgrestest.SkipIfShort(t)
+	needRelease(t, "builds a second sidecar")
+	killAtEachStep(t, 3, joinPoints, func(r *run) { r.features = features{withShards, withTenants} })
+}
+
 // startWithPoints starts a cluster whose sidecars can be killed at the points.
 func startWithPoints(t *testing.T, regions int) *run {
 	o := options()
@@ -38,12 +46,18 @@ func killAtEachStep(t *testing.T, regions int, steps []point, prepare func(*run)
 	r := startWithPoints(t, regions)
 	defer r.report()
 	prepare(r)
+	r.works = workloads(r)
 	r.split(2)
 	for _, s := range r.shards {
-		b := newBank(s) // more would keep the processors from what is tested
-		s.works = []workload{b}
-		r.Exec(r.Leader(), append([]string{"SET search_path = " + s.schema()}, b.schema()...)...)
+		s.works = slices.DeleteFunc(s.works, func(w workload) bool {
+			switch w.(type) {
+			case *stamps, *bank, *tenants, buyers, purchases:
+				return false
+			}
+			return true // more would keep the processors from what is tested
+		})
 	}
+	r.createTables()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 	defer cancel()
 	l := r.start(1)

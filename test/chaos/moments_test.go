@@ -194,6 +194,11 @@ func (m moment) compare(ctx context.Context, dsn string) error {
 			return err
 		}
 	}
+	if m.shard.features.hasTenants() {
+		if err := workloadOf[*tenants](m.shard.shards[0]).allHaveParents(ctx, conn); err != nil {
+			return err
+		}
+	}
 	got, err := contentOf(ctx, conn, m.shard.schema())
 	if err != nil {
 		return err

@@ -57,6 +57,16 @@ var shardPoints = []point{
 	{"shard opened proposed", anybody, refold},
 }
 
+// joinPoints are the steps in which a schema joins a shard, in their order. The tenants' sign-ups bring them about.
+var joinPoints = []point{
+	{"schemas closed", anybody, nil}, // in the region that leads main
+	{"shard joined proposed", anybody, nil},
+	{"schemas joined", anybody, nil},    // the entry is effective, and that region's database lacks it
+	{"schemas admitting", anybody, nil}, // the region that leads the shard has advanced their sequences
+	{"shard admitted proposed", anybody, nil},
+	{"schemas admitted", anybody, nil}, // their tables are open in a transaction that is not committed
+}
+
 // pointEdits put the points into the copies of the sources.
 var pointEdits = []edit{
 	{"sidecar/shard/placing.go", "\t\t\t\treturn se.drain(draining)\n", "\t\t\t\tchaosPoint(\"shard draining\")\n\t\t\t\treturn se.drain(draining)\n"},
@@ -69,6 +79,10 @@ var pointEdits = []edit{
 	{"sidecar/shard/placing.go", "\t\tp := entry.Placement{Shard: name, Number: uint32(x.groupID), Step: entry.Apart}\n", "\t\tchaosPoint(\"shard leaving\")\n\t\tp := entry.Placement{Shard: name, Number: uint32(x.groupID), Step: entry.Apart}\n"},
 	{"sidecar/shard/placing.go", "\t\treturn se.record(ctx, x)\n", "\t\tchaosPoint(\"shard apart\")\n\t\treturn se.record(ctx, x)\n"},
 	{"sidecar/shard/placing.go", "\tp := entry.Placement{Shard: se.shard.name, Number: uint32(se.shard.groupID), Step: entry.Opened,", "\tchaosPoint(\"shard opening\")\n\tp := entry.Placement{Shard: se.shard.name, Number: uint32(se.shard.groupID), Step: entry.Opened,"},
+	{"sidecar/shard/joining.go", "\t\t\tcase placement.Drain:\n", "\t\t\tcase placement.Drain:\n\t\t\t\tchaosPoint(\"schemas closed\")\n"},
+	{"sidecar/shard/joining.go", "\t\t\treturn se.recordJoins(ctx, se.ctl,", "\t\t\tchaosPoint(\"schemas joined\")\n\t\t\treturn se.recordJoins(ctx, se.ctl,"},
+	{"sidecar/shard/joining.go", "\t\t\t\treturn admit(func() error { return se.", "\t\t\t\tchaosPoint(\"schemas admitting\")\n\t\t\t\treturn admit(func() error { return se."},
+	{"sidecar/shard/joining.go", "\t\t\t\t\tse.mu.Update(func() { se.admitted(", "\t\t\t\t\tchaosPoint(\"schemas admitted\")\n\t\t\t\t\tse.mu.Update(func() { se.admitted("},
 	{"sidecar/shard/propose.go", "\tg.payloads = append(g.payloads, p.Append(make([]byte, 0, p.EncodedBytes())))\n",
 		"\tif p.Type == entry.TypeFragment && p.Fragment == 2 {\n\t\tchaosPoint(\"fragment\")\n\t}\n\tg.payloads = append(g.payloads, p.Append(make([]byte, 0, p.EncodedBytes())))\n"},
 	{"sidecar/shard/propose.go", "\tproposed, number, err := s.group.ProposeAll(ctx, g.term, g.payloads)\n",
@@ -96,6 +110,9 @@ func pointKinds(on features) []kind {
 	due := points
 	if on.has(withShards) {
 		due = append(slices.Clip(due), shardPoints...)
+	}
+	if on.hasTenants() {
+		due = append(slices.Clip(due), joinPoints...)
 	}
 	if on.removesMembers() {
 		due = append(slices.Clip(due), memberPoints...)

@@ -29,7 +29,7 @@ func TestEveryPlanHasACertainFault(t *testing.T) {
 			t.Errorf("no kind of fault is named %q", name)
 		}
 	}
-	every := slices.Concat(kinds, shardKinds, memberKinds, pointKinds(features{withShards, withMembers, withDatabaseCommands}), clockKinds, diskKinds, gatewayKinds, spaceKinds)
+	every := slices.Concat(kinds, shardKinds, memberKinds, pointKinds(features{withShards, withTenants, withMembers, withDatabaseCommands}), clockKinds, diskKinds, gatewayKinds, spaceKinds)
 	for seed := range uint64(2000) {
 		p := draw(rand.New(rand.NewPCG(seed, 0)), roundLength, every)
 		if !slices.ContainsFunc(p, func(f fault) bool { return isCertain(f.kind) }) {

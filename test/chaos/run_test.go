@@ -314,6 +314,12 @@ func workloads(r *run) []workload {
 			all = append(all, w.make())
 		}
 	}
+	if r.features.hasTenants() && r.shard == mainShard {
+		w := newTenants(r)
+		all = append(all, w, buyers{w.family})
+	} else if r.features.hasTenants() {
+		all = append(all, purchases{r, workloadOf[*tenants](r.shards[0])})
+	}
 	if r.network != nil && r.shard == mainShard {
 		all = append(all, newFiles())
 	}
