@@ -65,14 +65,13 @@ func (f *family) noteRefusal(p *parent, c *client, t *tenant) {
 }
 
 // remove tries to delete a parent or to change its key. meanwhile runs before the COMMIT.
-func (f *family) remove(ctx context.Context, c *client, p *parent, meanwhile func()) {
+func (f *family) remove(ctx context.Context, c *client, p *parent, meanwhile func() error) {
 	sql := [...]string{`DELETE FROM %s WHERE id = %d`, `UPDATE %s SET id = -id WHERE id = %d`}[c.rng.IntN(2)]
 	result := c.transact(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		_, err := conn.Exec(ctx, fmt.Sprintf(sql, p.table, p.key))
-		if err == nil {
-			meanwhile()
+		if _, err := conn.Exec(ctx, fmt.Sprintf(sql, p.table, p.key)); err != nil {
+			return err
 		}
-		return err
+		return meanwhile()
 	})
 	if result == acknowledged {
 		f.run.count("removed parents", 1)
@@ -136,7 +135,7 @@ func (w buyers) step(ctx context.Context, c *client) {
 	default:
 	}
 	if c.rng.IntN(6) == 0 {
-		f.remove(ctx, c, p, func() { c.rest(ctx, 500*time.Millisecond) })
+		f.remove(ctx, c, p, func() error { c.rest(ctx, 500*time.Millisecond); return nil })
 	}
 	c.rest(ctx, 150*time.Millisecond)
 }

@@ -28,7 +28,7 @@ func TestTenantsNotice(t *testing.T) {
 	postgrestest.Exec(t, conn, `INSERT INTO common.buyer VALUES (7), (8)`)
 	f.noteBuyer(&parent{table: "common.buyer", key: 8, inserted: acknowledged})
 	buy(7, &parent{key: lastingKey})
-	f.remove(ctx, session, only.doomed, func() {})
+	f.remove(ctx, session, only.doomed, func() error { return nil })
 	buy(7, only.doomed)
 
 	judge := func(t *testing.T, want string) {

@@ -37,8 +37,9 @@ type tenant struct {
 	shard  *run    // shard is where it moves.
 	doomed *parent // doomed is the plan that a transaction removes beside the move.
 
-	created bool
-	moved   atomic.Bool // moved is true once a move was acknowledged.
+	created        bool
+	moved          atomic.Bool // moved is true once a move was acknowledged.
+	doomedHasChild atomic.Bool
 }
 
 func (t *tenant) schema() string { return fmt.Sprint("tenant_", t.number) }
@@ -140,7 +141,7 @@ func (w *tenants) step(ctx context.Context, c *client) {
 	if t.moved.Load() {
 		w.pending = nil
 		w.run.stamps.worked("sign-ups")
-		sleep(ctx, 1500*time.Millisecond)
+		sleep(ctx, 2*time.Second)
 	}
 }
 
@@ -163,6 +164,9 @@ func (w *tenants) startWriters(ctx context.Context, l *load, t *tenant, rng *ran
 				if result == acknowledged {
 					w.run.count(map[bool]string{false: "purchases before a move has ended", true: "purchases after a move"}[moved], 1)
 				}
+				if result == acknowledged && plan == t.doomed {
+					t.doomedHasChild.Store(true)
+				}
 				if c.missesParent() {
 					w.family.noteRefusal(plan, c, t)
 				}
@@ -171,20 +175,26 @@ func (w *tenants) startWriters(ctx context.Context, l *load, t *tenant, rng *ran
 	}
 }
 
-// startRemoval returns when a transaction has removed the doomed plan, or has failed. That stays open for a moment, in which
-// the tenant must not join its shard.
+// startRemoval returns when a transaction has removed the doomed plan, or has failed. The tenant must not join its shard while
+// that is open. So it commits only when something waits for it, or when the plan has got a child all the same.
 func (w *tenants) startRemoval(ctx context.Context, l *load, t *tenant, rng *rand.Rand) {
-	c := &client{run: w.run, rng: rand.New(rand.NewPCG(rng.Uint64(), 0))}
+	c := &client{run: w.run, rng: rand.New(rand.NewPCG(rng.Uint64(), 0)), gateway: true}
 	open := make(chan struct{})
 	opened := sync.OnceFunc(func() { close(open) })
 	l.waiting.Go(func() {
 		defer opened()
-		w.family.remove(ctx, c, t.doomed, func() {
+		defer c.close()
+		w.family.remove(ctx, c, t.doomed, func() (err error) {
 			opened()
 			w.run.count("moves beside an open removal", 1)
-			sleep(ctx, time.Duration(500+c.rng.IntN(1000))*time.Millisecond)
+			waiting, cancel := context.WithTimeout(ctx, longPatience/2)
+			defer cancel()
+			for awaited := false; err == nil && !awaited && !t.doomedHasChild.Load() && waiting.Err() == nil; sleep(waiting, 50*time.Millisecond) {
+				err = c.conn.QueryRow(waiting, `SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid)))`).Scan(&awaited)
+			}
+			c.rest(ctx, 700*time.Millisecond)
+			return err
 		})
-		c.close()
 	})
 	<-open
 }
