@@ -19,7 +19,7 @@ type mutant struct {
 	since    int // the first major version of PostgreSQL on which the safeguard has work; 0: all
 }
 
-var mutants = slices.Concat(mutantsOfOneLog, mutantsOfShards, mutantsOfContinuity, mutantsOfEarlyCommits, mutantsOfLargeBatches, mutantsOfPieces, mutantsOfTheArchive, mutantsOfRestores, mutantsOfTheFeed, mutantsOfSlots, mutantsOfMembers, mutantsOfSuccession, mutantsOfDifferences, mutantsOfBuildsAhead, mutantsOfKeptSessions, mutantsOfProfiles, mutantsOfLogins, mutantsOfRights, mutantsOfPlans, mutantsOfDisks, mutantsOfDatabases, mutantsOfTemporaryObjects, mutantsOfMisfits, mutantsOfValues, mutantsOfMerges, mutantsOfPrefetch, mutantsOfShortCuts)
+var mutants = slices.Concat(mutantsOfOneLog, mutantsOfShards, mutantsOfTenants, mutantsOfContinuity, mutantsOfEarlyCommits, mutantsOfLargeBatches, mutantsOfPieces, mutantsOfTheArchive, mutantsOfRestores, mutantsOfTheFeed, mutantsOfSlots, mutantsOfMembers, mutantsOfSuccession, mutantsOfDifferences, mutantsOfBuildsAhead, mutantsOfKeptSessions, mutantsOfProfiles, mutantsOfLogins, mutantsOfRights, mutantsOfPlans, mutantsOfDisks, mutantsOfDatabases, mutantsOfTemporaryObjects, mutantsOfMisfits, mutantsOfValues, mutantsOfMerges, mutantsOfPrefetch, mutantsOfShortCuts)
 
 var mutantsOfOneLog = []mutant{
 	{
