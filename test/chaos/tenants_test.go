@@ -60,10 +60,20 @@ func (t *tenant) definition() string {
 
 func newTenants(r *run) *tenants { return &tenants{run: r, family: newFamily(r)} }
 
-func (w *tenants) expected() []string { return []string{"sign-ups"} }
-func (w *tenants) schema() []string   { return nil }
-func (w *tenants) reset() []string    { return nil }
-func (w *tenants) clients() int       { return 1 }
+// signsUp is false in every third round. A repair cannot pass a schema change, so only these rounds repair parents and children
+// row by row.
+func (w *tenants) signsUp() bool { return w.run.rounds%3 != 2 }
+
+func (w *tenants) expected() []string {
+	if !w.signsUp() {
+		return nil
+	}
+	return []string{"sign-ups"}
+}
+
+func (w *tenants) schema() []string { return nil }
+func (w *tenants) reset() []string  { return nil }
+func (w *tenants) clients() int     { return 1 }
 
 // unpublished has the function that lists the children without a parent among the newest rows of some tenants, or among all.
 // It passes over the tenants that a region does not have yet.
@@ -116,6 +126,10 @@ func (w *tenants) of(shard *run, last bool) (found *tenant) {
 
 // step begins a sign-up, or goes on with the one that the end of a round has interrupted.
 func (w *tenants) step(ctx context.Context, c *client) {
+	if !w.signsUp() {
+		<-ctx.Done()
+		return
+	}
 	if w.pending == nil {
 		w.pending = w.add(w.run.shards[1+c.rng.IntN(len(w.run.shards)-1)])
 	}
