@@ -79,7 +79,12 @@ func TestApplications(t *testing.T) {
 
 func fetch(t *testing.T) (programs string) {
 	installModules(t)
-	out, err := exec.Command("./fetch.sh").Output()
+	return fetchWith(t, "./fetch.sh")
+}
+
+// fetchWith runs a script that fills a directory of the cache, and returns that directory.
+func fetchWith(t *testing.T, script string) string {
+	out, err := exec.Command(script).Output()
 	switch exit, ended := errors.AsType[*exec.ExitError](err); {
 	case ended && exit.ExitCode() == 3:
 		skip.Because(t, skip.NoProgram, "%s", exit.Stderr)

@@ -44,7 +44,7 @@ gpgsql-password=%s
 
 func (p *powerDNS) install(t *testing.T) {
 	port := freePort(t)
-	p.api = api{freePort(t), "X-API-Key", password}
+	p.api = api{port: freePort(t), header: "X-API-Key", token: password}
 	p.resolver = &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, fmt.Sprint("127.0.0.1:", port))
 	}}

@@ -2,6 +2,7 @@ package applications
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -192,6 +193,7 @@ func freePort(t *testing.T) int {
 // api is an HTTP interface with JSON, on loopback.
 type api struct {
 	port          int
+	host          string // host is the name that requests ask for; empty: the address.
 	header, token string
 }
 
@@ -207,6 +209,7 @@ func (a api) call(ctx context.Context, method, path string, body, answer any) er
 	if err != nil {
 		return err
 	}
+	request.Host = cmp.Or(a.host, request.Host)
 	request.Header.Set("Content-Type", "application/json")
 	if a.header != "" {
 		request.Header.Set(a.header, a.token)
