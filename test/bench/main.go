@@ -43,6 +43,7 @@ type plan struct {
 	shardScale        int
 	memoryScale       int
 	schemaRounds      int
+	signUpRounds      int
 	probeFlushes      int
 	probeRoundTrips   int
 	scalingClients    []int
@@ -57,7 +58,7 @@ type plan struct {
 func planOf(short bool) plan {
 	if short {
 		return plan{short: true, latencyRounds: 2, latencySeconds: 2, loadRounds: 1, loadSeconds: 5, scaleTPCB: 1,
-			kills: 3, manyDatabases: 8, transfers: 8, availabilityLasts: 15 * time.Second, repairMegabytes: []int{100}, repairRounds: 1, seedScale: 13, seedRounds: 1, fenceScale: 5, shardScale: 4, memoryScale: 20, schemaRounds: 3,
+			kills: 3, manyDatabases: 8, transfers: 8, availabilityLasts: 15 * time.Second, repairMegabytes: []int{100}, repairRounds: 1, seedScale: 13, seedRounds: 1, fenceScale: 5, shardScale: 4, memoryScale: 20, schemaRounds: 3, signUpRounds: 7,
 			probeFlushes: 100, probeRoundTrips: 20, scalingClients: []int{1, 8, 64}, backlogTransactions: 80_000, backlogRows: 500_000, backlogRounds: 1, migrationRows: 300_000, jobRows: 150_000,
 			latencyTurns: schedule{time.Second / 2, time.Second, 3}, loadTurns: schedule{time.Second, time.Second, 4},
 			hotTurns: schedule{hotWarmUp, 1500 * time.Millisecond, 2}, earlyTurns: schedule{time.Second / 2, time.Second, 1}, pacedTurns: schedule{time.Second, 5 * time.Second, 1},
@@ -65,7 +66,7 @@ func planOf(short bool) plan {
 			trafficTurns: schedule{time.Second / 2, 3 * time.Second, 1}, fenceTurns: schedule{time.Second / 2, 50 * time.Millisecond, 60}}
 	}
 	return plan{latencyRounds: 4, latencySeconds: 15, loadRounds: 4, loadSeconds: 10, scaleTPCB: 10, clientsTPCB: []int{1, 8, 32, 64},
-		kills: 10, manyDatabases: 16, transfers: 20, availabilityLasts: 15 * time.Second, repairMegabytes: []int{200, 2000}, repairRounds: 3, seedScale: 67, seedRounds: 3, fenceScale: 20, shardScale: 10, memoryScale: 100, schemaRounds: 9,
+		kills: 10, manyDatabases: 16, transfers: 20, availabilityLasts: 15 * time.Second, repairMegabytes: []int{200, 2000}, repairRounds: 3, seedScale: 67, seedRounds: 3, fenceScale: 20, shardScale: 10, memoryScale: 100, schemaRounds: 9, signUpRounds: 25,
 		probeFlushes: 300, probeRoundTrips: 100, scalingClients: []int{1, 8, 32, 64}, backlogTransactions: 200_000, backlogRows: 1_000_000, backlogRounds: 3, migrationRows: 5_000_000, jobRows: 6_000_000,
 		latencyTurns: schedule{time.Second, 3 * time.Second, 16}, loadTurns: schedule{3 * time.Second, 2 * time.Second, 14},
 		hotTurns: schedule{hotWarmUp, 4 * time.Second, 6}, earlyTurns: schedule{time.Second, 3 * time.Second, 6}, pacedTurns: schedule{time.Second, 30 * time.Second, 3},
@@ -122,7 +123,7 @@ func run(ctx context.Context) (err error) {
 	if short {
 		usual = "^(local|wan|besideshard)$"
 	}
-	only := flag.String("only", usual, "run the parts whose name matches; also cores, flexible, seed, fence, ddl, distant, logical, least, shards, manyshards, manyclients, memory, memorycap, traffic, hot, tpcc, bulk, large, sequences, restore, schema, tls, replay, catchup, orm, slowdisk, burst, sizing, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, idlesessions, manytables, databases, neighbours, near, network, tail, flush, transfer, availability, repair, backup, against, againstreplay")
+	only := flag.String("only", usual, "run the parts whose name matches; also cores, flexible, seed, fence, ddl, distant, logical, least, shards, signups, manyshards, manyclients, memory, memorycap, traffic, hot, tpcc, bulk, large, sequences, restore, schema, tls, replay, catchup, orm, slowdisk, burst, sizing, migration, jobs, wanjobs, imports, gateway, member, slots, copy, failover, kept, idlesessions, manytables, databases, neighbours, near, network, tail, flush, transfer, availability, repair, backup, against, againstreplay")
 	kills := flag.Int("kills", 0, "how often the leader is killed; 0: as planned")
 	databases := flag.Int("databases", 0, "how many databases the cluster of part databases has; 0: as planned")
 	jobRows := flag.Int("job-rows", 0, "how many rows the bulk statements of part jobs write; 0: as planned")
@@ -209,6 +210,7 @@ func run(ctx context.Context) (err error) {
 		{"least", b.least},
 		{"shards", b.shards},
 		{"continents", b.continents},
+		{"signups", b.signUps},
 		{"manyshards", b.manyShards},
 		{"manyclients", b.manyClients},
 		{"memory", b.memory},
