@@ -64,7 +64,7 @@ test-pools: versions build ## eight drivers and pools through 15 failovers, as a
 	go -C $(TOOLS) test -count=1 -timeout 60m -v ./pools -pools $(POOLS)
 
 # The programs come from conda-forge, Debian, npm and the Go module proxy; see the scripts in test/applications.
-test-applications: versions build ## Gitea, PowerDNS, Zabbix, graphile-worker, DBOS and SpiceDB through failovers
+test-applications: versions build ## Gitea, PowerDNS, Zabbix, graphile-worker, DBOS, SpiceDB and a Django service with tenants through failovers
 	go test -count=1 -timeout 60m -v ./test/applications -applications
 
 # Counts, which repeat on a busy machine. test/cost/limits.txt has the limits. make test-release counts the rest of the grid too.

@@ -7,6 +7,7 @@
 // restored from its own backup.
 //
 // A second cluster runs DBOS through a failover, and SpiceDB with a follower as its read replica.
+// A third one has shards, and runs the Django service in tenants/ through sign-ups, a migration, a transfer and a failover.
 //
 // The programs listen on loopback only, and everything with which they would call out is switched off.
 package applications

@@ -51,7 +51,7 @@ func TestTenants(t *testing.T) {
 	all.during(t, "return", func() {
 		rejoin(c, second)
 		s.awaitLeader(t, "eu", second)
-	}, logErrors)
+	}, wantNoErrors)
 	signUp("echo", "us")
 	all.during(t, "the end", func() {}, wantNoErrors)
 

@@ -7,7 +7,8 @@ import os
 
 
 def connection(options):
-    return {"ENGINE": "django_pgschemas.postgresql_backend", "NAME": os.environ["PGDATABASE"], "CONN_MAX_AGE": None, "OPTIONS": {"options": options}}
+    return {"ENGINE": "django_pgschemas.postgresql_backend", "NAME": os.environ["PGDATABASE"], "OPTIONS": {"options": options},
+            "CONN_MAX_AGE": None, "CONN_HEALTH_CHECKS": True}
 
 
 DATABASES = {
