@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	fewTenants, manyTenants = 5, 300
+	fewTenants = 5
 	// tenantsAtOnce is how many tenants one transaction creates while the shard is filled. It keeps within PostgreSQL's lock table.
 	tenantsAtOnce = 25
 	tenantShard   = "eu"
@@ -46,14 +46,18 @@ const tenantTables = `
 	CREATE INDEX ON %[1]s.invoices (author);`
 
 // tenantRequest stays in the tenant's shard: its parents are there already.
-const tenantRequest = `SET search_path = %s, public;
-	INSERT INTO invoices (author, plan) VALUES (1, 1); INSERT INTO outbox (payload) VALUES ('{}'); SELECT max(id) FROM invoices`
+const tenantRequest = `INSERT INTO invoices (author, plan) VALUES (1, 1); INSERT INTO outbox (payload) VALUES ('{}'); SELECT max(id) FROM invoices`
 
 // signUpTimes are the results beside one number of tenants, in milliseconds.
 type signUpTimes struct {
-	whole, move          []float64 // of each sign-up
-	longest, longestIdle float64   // of all requests during the sign-ups, and in the turns between them
+	whole, move          []float64  // of each sign-up
+	longest, longestIdle [2]float64 // at each of tenantLevels, of all requests during the sign-ups, and in the turns between them
 }
+
+// tenantLevels are those of the clients. The guide advises the first.
+var tenantLevels = [2]struct{ name, option string }{{"bounded", " -cquorate.read=bounded:1s"}, {"default", ""}}
+
+const clientsOfLevel = 2
 
 // tenancy is a cluster with a shard of tenants.
 type tenancy struct {
@@ -77,7 +81,7 @@ func (b *bench) signUps(ctx context.Context) error {
 		return err
 	}
 	var results []signUpTimes
-	for _, tenants := range []int{fewTenants, manyTenants} {
+	for _, tenants := range []int{fewTenants, b.manyTenants} {
 		for c.tenants < tenants {
 			if _, _, err := c.signUp(ctx, min(tenantsAtOnce, tenants-c.tenants)); err != nil {
 				return err
@@ -92,15 +96,17 @@ func (b *bench) signUps(ctx context.Context) error {
 			return fmt.Errorf("beside %d tenants: %w", tenants, err)
 		}
 		results = append(results, r)
-		b.report.add(
-			figure{name: fmt.Sprint("sign_up_longest_request_", tenants), quorate: r.longest, peer: r.longestIdle, unit: "ms", peerIs: "the longest request between the sign-ups"},
-			figure{name: fmt.Sprint("sign_up_longest_request_limit_", tenants), quorate: r.longest, peer: millis(signUpWaitMax), target: "<=1", unit: "ms", peerIs: "the limit"})
+		for i, level := range tenantLevels {
+			name := fmt.Sprintf("sign_up_request_%s_%d", level.name, tenants)
+			b.report.add(figure{name: name, quorate: r.longest[i], peer: r.longestIdle[i], unit: "ms", peerIs: "the longest request between the sign-ups"},
+				figure{name: name + "_limit", quorate: r.longest[i], peer: millis(signUpWaitMax), target: "<=1", unit: "ms", peerIs: "the limit"})
+		}
 	}
 	few, many := results[0], results[1]
 	beside := fmt.Sprintf("the same beside %d tenants", fewTenants)
 	b.report.add(
-		figure{name: fmt.Sprint("sign_up_", manyTenants), quorate: median(many.whole), peer: median(few.whole), target: "<=1.2", unit: "ms", peerIs: beside},
-		figure{name: fmt.Sprint("sign_up_move_", manyTenants), quorate: median(many.move), peer: median(few.move), target: "<=1.2", unit: "ms", peerIs: beside})
+		figure{name: fmt.Sprint("sign_up_", b.manyTenants), quorate: median(many.whole), peer: median(few.whole), target: "<=1.2", unit: "ms", peerIs: beside},
+		figure{name: fmt.Sprint("sign_up_move_", b.manyTenants), quorate: median(many.move), peer: median(few.move), target: "<=1.2", unit: "ms", peerIs: beside})
 	return nil
 }
 
@@ -127,7 +133,8 @@ func tenantName(number int) string { return fmt.Sprint("tenant_", number) }
 // signUpTurns alternates between a sign-up and a turn without one, which lasts as long. The first round is a warm-up.
 func (b *bench) signUpTurns(ctx context.Context, c *tenancy) (r signUpTimes, _ error) {
 	var clients []*pgx.Conn
-	for _, level := range []string{"", "", " -cquorate.read=bounded:1s", " -cquorate.read=bounded:1s"} {
+	for i := range len(tenantLevels) * clientsOfLevel {
+		level := tenantLevels[i/clientsOfLevel].option
 		dsn, err := c.gatewayIn(tenantLeader, "gateway", plainText+"&options="+strings.ReplaceAll(url.QueryEscape("-cquorate.shard="+tenantShard+level), "+", "%20"))
 		if err != nil {
 			return r, err
@@ -157,9 +164,13 @@ func (b *bench) signUpTurns(ctx context.Context, c *tenancy) (r signUpTimes, _ e
 			return r, err
 		}
 		b.progress("    sign-up %.0f ms, its move %.0f ms; longest request of each client %.0f ms, afterwards %.0f ms", millis(whole), millis(move), longest, idle)
-		if round > 0 {
-			r.whole, r.move = append(r.whole, millis(whole)), append(r.move, millis(move))
-			r.longest, r.longestIdle = max(r.longest, slices.Max(longest)), max(r.longestIdle, slices.Max(idle))
+		if round == 0 {
+			continue
+		}
+		r.whole, r.move = append(r.whole, millis(whole)), append(r.move, millis(move))
+		for i := range clients {
+			level := i / clientsOfLevel
+			r.longest[level], r.longestIdle[level] = max(r.longest[level], longest[i]), max(r.longestIdle[level], idle[i])
 		}
 	}
 	return r, nil
@@ -175,8 +186,10 @@ func longestRequest(ctx context.Context, clients []*pgx.Conn, event func() error
 		all.Go(func() error {
 			for tick.Sleep(working, requestPause) == nil {
 				began := time.Now()
-				if _, err := conn.Exec(ctx, fmt.Sprintf(tenantRequest, tenantName(i+1))); err != nil {
-					return fmt.Errorf("a request of %s: %w", tenantName(i+1), err)
+				for _, sql := range []string{"SET search_path = " + tenantName(i+1) + ", public", tenantRequest} { // as a framework does
+					if _, err := conn.Exec(ctx, sql); err != nil {
+						return fmt.Errorf("a request of %s: %w", tenantName(i+1), err)
+					}
 				}
 				longest[i] = max(longest[i], millis(time.Since(began)))
 			}
