@@ -202,6 +202,21 @@ func TestTenants(t *testing.T) {
 			})
 		}
 	})
+	c.scenario(t, "a gateway that has not heard of a join", func(t *testing.T, c *Cluster) {
+		c.Exec("r1", tenant("eve"))
+		c.AwaitEqual()
+		c.Do("silence", func(ctx context.Context) error { return c.Silence(ctx, "r2", "r3") })
+		c.ctl("shard", "move", "eve", "--to", "eu")
+		conn, done := c.session("r3", "eve"), make(chan error, 1)
+		go func() {
+			_, err := conn.Exec(t.Context(), bill(1))
+			done <- err
+		}()
+		c.Do("heal", func(ctx context.Context) error { return c.Heal(ctx) })
+		if err := <-done; err != nil {
+			t.Fatal(err)
+		}
+	})
 	c.scenario(t, "a join waits for the deletion of a parent", func(t *testing.T, c *Cluster) {
 		c.Exec("r1", "CREATE TABLE plans (id int PRIMARY KEY)", "INSERT INTO plans VALUES (1)", "CREATE SCHEMA cy", "CREATE TABLE cy.orders (plan int REFERENCES plans)")
 		deleter, moved := c.Connect("r1"), make(chan error, 1)
@@ -248,7 +263,7 @@ func TestTenants(t *testing.T) {
 		if _, err := c.Restore(into, "--latest"); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := queryIn[string](t.Context(), into, rows); err != nil || got != "2 1 9 t" {
+		if got, err := queryIn[string](t.Context(), into, rows); err != nil || got != "2 1 10 t" {
 			t.Errorf("the restored database has %q: %v", got, err)
 		}
 		if _, err := queryIn[int](t.Context(), into, "DELETE FROM users WHERE id = 1 RETURNING id"); sqlState(err) != "23503" {

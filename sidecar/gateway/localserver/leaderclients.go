@@ -54,6 +54,11 @@ type leaderClient struct {
 }
 
 func (t *leaderClients) add(one routing.NoticeFunc, at routing.Place, process uint32) (remove func()) {
+	return t.addOrSendOn(one, at, process, nil)
+}
+
+// addOrSendOn is add, and gives the client the notice onward, which may be nil, unless a transfer has one for it.
+func (t *leaderClients) addOrSendOn(one routing.NoticeFunc, at routing.Place, process uint32, onward *routing.Notice) (remove func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	is := &leaderClient{notify: one, place: at, process: process}
@@ -65,11 +70,15 @@ func (t *leaderClients) add(one routing.NoticeFunc, at routing.Place, process ui
 	}
 	for _, m := range t.moving { // it began while the others were told
 		if m.concerned(at) {
+			onward = nil
 			one(m.notice, func() {})
 			if m.frozen {
 				one(m.freeze(), func() {})
 			}
 		}
+	}
+	if onward != nil {
+		one(*onward, func() {})
 	}
 	return func() {
 		t.mu.Lock()
@@ -117,6 +126,20 @@ func (t *leaderClients) freeze(shard string) {
 			one.notify(m.freeze(), func() {})
 		}
 	}
+}
+
+// onward returns the notice for a session that another gateway takes for one of main, because it has not yet learned that the
+// session's schema has joined a shard which is led elsewhere. It is nil for any other session.
+func (h *Server) onward(o routing.Request, at routing.Place) *routing.Notice {
+	shard, _ := h.leaders.ShardOf(at)
+	if o.Shard != routing.MainShard || o.Early || at.Shard != "" || h.leaders.WithMain(shard) {
+		return nil
+	}
+	leader, _, _ := h.leaders.Get(shard)
+	if leader.Region == "" || leader.Region == h.region {
+		return nil
+	}
+	return &routing.Notice{Step: routing.StepHold, To: leader.Region, Shard: shard, Schemas: []string{at.Schema}}
 }
 
 // areMoving reports whether new sessions of a shard have to wait for its next leader.

@@ -72,7 +72,7 @@ func (s *service) Connect(stream sidecarpb.Gateway_ConnectServer) error {
 	c.sending.Lock() // notices follow Opened
 	if open.Writes {
 		defer s.local.inDoubt.add(b.Key, c)()
-		defer s.local.clients.add(c.notify, b.Place, b.Key.Process)()
+		defer s.local.clients.addOrSendOn(c.notify, b.Place, b.Key.Process, s.local.onward(o, b.Place))()
 	}
 	err = stream.Send(&sidecarpb.FromServer{Part: &sidecarpb.FromServer_Opened{Opened: &sidecarpb.Opened{
 		Greeting: b.Greeting, Process: b.Key.Process, Secret: []byte(b.Key.Secret), Place: b.Place.Encode(), Freezes: true, Noticed: c.hasNotices()}}})
