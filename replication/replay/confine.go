@@ -48,9 +48,9 @@ func (t *target) loadOwner(ctx context.Context, conn *pgx.Conn) error {
 			UNION SELECT unnest(ARRAY[rngsubdiff, rngcanonical]) FROM pg_range WHERE rngtypid IN (SELECT oid FROM types) OR rngmultitypid IN (SELECT oid FROM types))
 		SELECT c.relowner FROM pg_class c JOIN pg_roles r ON r.oid = c.relowner
 		 WHERE c.oid = $1 AND NOT r.rolsuper AND (
-		       EXISTS (SELECT FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang JOIN pg_roles o ON o.oid = p.proowner
-		                WHERE p.oid IN (SELECT oid FROM called)
-		                  AND NOT (p.provolatile <> 'v' AND p.proname !~ '_to_xml' AND o.rolsuper AND (p.oid < 16384 OR l.lanname IN ('internal', 'c'))))
+		       EXISTS (SELECT FROM pg_proc p WHERE p.oid = ANY (ARRAY (TABLE called))
+		                  AND (p.provolatile <> 'v' AND p.proname !~ '_to_xml' AND (SELECT o.rolsuper FROM pg_roles o WHERE o.oid = p.proowner)
+		                       AND (p.oid < 16384 OR (SELECT l.lanname FROM pg_language l WHERE l.oid = p.prolang) IN ('internal', 'c'))) IS NOT TRUE)
 		    OR EXISTS (SELECT FROM expressions, regexp_matches(text, ':resulttype (\d+)', 'g') f WHERE f[1]::oid >= 16384))`, t.oid).Scan(&t.owner)
 	if err != nil && !errors.Is(err, pgx.ErrNoRows) {
 		return fmt.Errorf("find out whose functions table %s calls: %w", t.shown, err)

@@ -41,12 +41,17 @@ type farthest struct {
 }
 
 func (t *target) loadSerials(ctx context.Context, conn *pgx.Conn) error {
+	// OFFSET 0 spares the planner the search for an order of the joins, and keeps it from reading a whole catalog.
 	rows, err := query(ctx, conn, `
 		WITH RECURSIVE line (oid) AS (SELECT $1::oid UNION SELECT i.inhparent FROM line JOIN pg_inherits i ON i.inhrelid = line.oid)
 		SELECT a.attname::text, n.nspname::text, c.relname::text, c.oid, s.seqincrement > 0, s.seqmin, s.seqmax
-		  FROM line JOIN pg_depend d ON d.refclassid = 'pg_class'::regclass AND d.refobjid = line.oid AND d.classid = 'pg_class'::regclass AND d.deptype IN ('a', 'i')
-		  JOIN pg_sequence s ON s.seqrelid = d.objid JOIN pg_class c ON c.oid = s.seqrelid JOIN pg_namespace n ON n.oid = c.relnamespace
-		  JOIN pg_attribute a ON a.attrelid = line.oid AND a.attnum = d.refobjsubid AND a.atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype)`, t.oid)
+		  FROM line, LATERAL (SELECT d.objid, d.refobjsubid FROM pg_depend d WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = line.oid
+		                         AND d.classid IS NOT DISTINCT FROM 'pg_class'::regclass AND d.deptype IN ('a', 'i') OFFSET 0) d,
+		       LATERAL (SELECT s.seqrelid, s.seqincrement, s.seqmin, s.seqmax FROM pg_sequence s WHERE s.seqrelid = d.objid OFFSET 0) s,
+		       LATERAL (SELECT c.oid, c.relname, c.relnamespace FROM pg_class c WHERE c.oid = s.seqrelid OFFSET 0) c,
+		       LATERAL (SELECT n.nspname FROM pg_namespace n WHERE n.oid = c.relnamespace OFFSET 0) n,
+		       LATERAL (SELECT a.attname FROM pg_attribute a WHERE a.attrelid = line.oid AND a.attnum = d.refobjsubid
+		                   AND a.atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype) OFFSET 0) a`, t.oid)
 	if err == nil {
 		t.serials, err = pgx.CollectRows(rows, func(row pgx.CollectableRow) (s serial, err error) {
 			err = row.Scan(&s.column, &s.sequence.schema, &s.sequence.name, &s.oid, &s.ascending, &s.min, &s.max)

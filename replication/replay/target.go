@@ -102,18 +102,19 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 	var computes bool // of values: for a generated column, or in an index or statistics
 	t := &target{shown: schema + "." + name, name: pgx.Identifier{schema, name}.Sanitize()}
 	// Without OFFSET 0, PostgreSQL 18 may hash a whole catalog for an EXISTS, although sequential scans are off.
+	// Subqueries stand for joins, which cost more to plan.
 	err := queryRow(ctx, conn, `
 		SELECT c.oid, c.relkind = 'p', c.relispartition,
-		       EXISTS (SELECT FROM pg_trigger g JOIN pg_proc f ON f.oid = g.tgfoid
-		                WHERE g.tgrelid = ANY (tree.oids) AND NOT g.tgisinternal AND g.tgenabled IN ('A', 'R')
-		                  AND f.pronamespace NOT IN (SELECT oid FROM pg_namespace WHERE nspname IN ($3, $4)))
+		       EXISTS (SELECT FROM pg_trigger g WHERE g.tgrelid = ANY (tree.oids) AND NOT g.tgisinternal AND g.tgenabled IN ('A', 'R')
+		                  AND (SELECT f.pronamespace::regnamespace::text FROM pg_proc f WHERE f.oid = g.tgfoid) NOT IN ($3, $4))
 		    OR EXISTS (SELECT FROM pg_trigger g WHERE g.tgrelid = c.oid AND g.tgname = 'quorate_generated_all' OFFSET 0)
 		    OR EXISTS (SELECT FROM pg_rewrite r WHERE r.ev_class = c.oid AND r.ev_enabled IN ('A', 'R') OFFSET 0),
 		       EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND (i.indexprs IS NOT NULL OR i.indpred IS NOT NULL) OFFSET 0)
 		    OR EXISTS (SELECT FROM pg_statistic_ext s WHERE s.stxrelid = c.oid AND s.stxexprs IS NOT NULL OFFSET 0)
 		    OR EXISTS (SELECT FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attgenerated <> '' OFFSET 0),
-		       EXISTS (SELECT FROM pg_cast k JOIN pg_type y ON k.casttarget IN (y.oid, y.typbasetype) JOIN pg_attribute a ON a.atttypid = y.oid
-		                WHERE a.attrelid = c.oid AND k.castsource = 'text'::regtype AND k.castfunc >= 16384 OFFSET 0),
+		       EXISTS (SELECT FROM pg_cast k WHERE k.castsource = 'text'::regtype AND k.castfunc >= 16384 AND EXISTS (
+		                   SELECT FROM pg_attribute a WHERE a.attrelid = c.oid
+		                      AND k.casttarget IN (a.atttypid, (SELECT y.typbasetype FROM pg_type y WHERE y.oid = a.atttypid)) OFFSET 0) OFFSET 0),
 		       c.relhassubclass OR EXISTS (SELECT FROM pg_inherits h WHERE h.inhrelid = c.oid OFFSET 0)
 		  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace,
 		       LATERAL (SELECT array_agg(p.oid) || c.oid AS oids FROM (SELECT relid::oid AS oid FROM pg_partition_tree(c.oid)) p) tree
