@@ -45,6 +45,7 @@ BEGIN
                FROM quorate.shard s, unnest(s.schemas) n (name)) due (body)
       WHERE NOT EXISTS (SELECT FROM pg_proc p WHERE p.oid = to_regprocedure('quorate.present_shard_of(text)') AND p.prosrc = due.body);
 END $make$;
+SELECT quorate.make_present_shard_of(); -- protect calls it, also before the installation is complete
 
 -- sequence_changed holds the newest id of a transaction that has created or altered a sequence beside shards, or placed a shard.
 CREATE UNLOGGED SEQUENCE IF NOT EXISTS quorate.sequence_changed;
