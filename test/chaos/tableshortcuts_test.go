@@ -24,7 +24,8 @@ var mutantsOfShortCuts = []mutant{
 		name:   "an old snapshot knows a sequence's shard",
 		breaks: "the statistics acquit a transaction that has drawn from a sequence which has left its shard since its snapshot",
 		objects: []edit{
-			{"draws", "shard := quorate.present_shard_of(schema);", "shard := coalesce((SELECT s.name FROM quorate.shard s WHERE schema = ANY (s.schemas)), '');"},
+			{"draws", "shard := quorate.present_shard_of((pg_catalog", "shard := (SELECT coalesce(min(s.name), '') FROM quorate.shard s WHERE s.schemas @> ARRAY[(pg_catalog"},
+			{"draws", "suspect, 0)).object_names[1]);", "suspect, 0)).object_names[1]]);"},
 			{"shards", ", quorate.note_sequence_change();", ";"},
 		},
 		tests: []string{"replication/catalog TestDrawsUnderAnOldSnapshot/new_shard"},

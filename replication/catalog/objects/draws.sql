@@ -82,8 +82,7 @@ DECLARE
     bytes    CONSTANT bigint := pg_catalog.pg_relation_size('pg_catalog.pg_sequence'::pg_catalog.regclass, 'main');
     suspects pg_catalog.oid[];
     suspect  pg_catalog.oid;
-    schema   pg_catalog.text;
-    cleared  pg_catalog.text; -- the schema of the last suspect
+    cleared  pg_catalog.text; -- the folded shard of an earlier suspect
     shard    pg_catalog.text;
 BEGIN
     IF bytes OPERATOR(pg_catalog.>) 32768 THEN
@@ -101,16 +100,20 @@ BEGIN
         RETURN false;
     END IF;
     FOREACH suspect IN ARRAY suspects LOOP
-        schema := (pg_catalog.pg_identify_object_as_address('pg_catalog.pg_class'::pg_catalog.regclass, suspect, 0)).object_names[1];
-        CONTINUE WHEN schema OPERATOR(pg_catalog.=) cleared;
-        shard := quorate.present_shard_of(schema);
-        -- A mere suspicion must not keep a gate of another log from closing, so only those of this log are read.
-        IF (CASE WHEN log OPERATOR(pg_catalog.<>) 'main' THEN shard OPERATOR(pg_catalog.=) log -- the transaction has entered by that gate
-                 WHEN shard OPERATOR(pg_catalog.=) '' THEN pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started()
-                 WHEN quorate.log_of(shard) OPERATOR(pg_catalog.=) log THEN quorate.gate(shard) OPERATOR(pg_catalog.=) log END) IS NOT TRUE THEN
-            RETURN false;
+        -- Each transaction prepares the expressions that it reaches, so the usual cases come first.
+        shard := quorate.present_shard_of((pg_catalog.pg_identify_object_as_address('pg_catalog.pg_class'::pg_catalog.regclass, suspect, 0)).object_names[1]);
+        CONTINUE WHEN shard OPERATOR(pg_catalog.=) log; -- the transaction has entered by that gate
+        IF shard OPERATOR(pg_catalog.=) '' THEN
+            IF (log OPERATOR(pg_catalog.=) 'main' AND pg_catalog.pg_sequence_last_value('quorate.opened'::pg_catalog.regclass) OPERATOR(pg_catalog.=) quorate.started()) IS NOT TRUE THEN
+                RETURN false;
+            END IF;
+        ELSIF (shard OPERATOR(pg_catalog.=) cleared) IS NOT TRUE THEN
+            -- A mere suspicion must not keep a gate of another log from closing, so only those of this log are read.
+            IF (CASE WHEN log OPERATOR(pg_catalog.=) 'main' AND quorate.log_of(shard) OPERATOR(pg_catalog.=) log THEN quorate.gate(shard) OPERATOR(pg_catalog.=) log END) IS NOT TRUE THEN
+                RETURN false;
+            END IF;
+            cleared := shard;
         END IF;
-        cleared := schema;
     END LOOP;
     RETURN true;
 END $$;
