@@ -291,14 +291,14 @@ BEGIN
 END $$;
 
 -- extensions returns the command that creates this transaction's extensions again, in
--- the leader's versions, including those that CASCADE created.
+-- the leader's versions, including those that CASCADE created. The oldest comes first, also if OIDs have wrapped since.
 CREATE OR REPLACE FUNCTION quorate.extensions() RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT string_agg(format('CREATE EXTENSION IF NOT EXISTS %I%s VERSION %L', e.extname,
                              -- One that names its schema itself also creates it. It is not relocatable. The
                              -- server reads the files of all extensions to answer this.
                              CASE WHEN e.extrelocatable OR (SELECT v.schema FROM pg_available_extension_versions v WHERE v.name = e.extname AND v.version = e.extversion) IS NULL
-                                  THEN ' SCHEMA ' || e.extnamespace::regnamespace ELSE '' END, e.extversion), '; ' ORDER BY e.oid)
+                                  THEN ' SCHEMA ' || e.extnamespace::regnamespace ELSE '' END, e.extversion), '; ' ORDER BY e.oid < (SELECT quorate.oid_counter()), e.oid)
       FROM pg_extension e
      WHERE quorate.is_own(e.xmin)
 $$;
