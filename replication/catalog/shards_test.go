@@ -317,9 +317,9 @@ func TestShards(t *testing.T) {
 		if found, err := catalog.Crossing(ctx(t), own, "eu"); err != nil || found != "" {
 			t.Errorf("%q, %v", found, err)
 		}
-		postgrestest.Exec(t, client, "ALTER TABLE eu.orders ADD FOREIGN KEY (id) REFERENCES shared (id) NOT VALID")
+		postgrestest.Exec(t, client, "ALTER TABLE shared ADD FOREIGN KEY (id) REFERENCES eu.orders (id) NOT VALID")
 		found, err := catalog.Crossing(ctx(t), own, "eu")
-		if want := "foreign key orders_id_fkey joins eu.orders (shard eu) and shared (shard main)"; err != nil || found != want {
+		if want := "foreign key shared_id_fkey joins shared (shard main) and eu.orders (shard eu)"; err != nil || found != want {
 			t.Errorf("%q, %v; want %q", found, err, want)
 		}
 	})
@@ -328,7 +328,7 @@ func TestShards(t *testing.T) {
 		folded.Decided = 30
 		place(t, own, folded)
 		openGate(t, own, folded, 30, 0)
-		postgrestest.Exec(t, client, "ALTER TABLE eu.orders DROP CONSTRAINT IF EXISTS orders_id_fkey")
+		postgrestest.Exec(t, client, "ALTER TABLE shared DROP CONSTRAINT IF EXISTS shared_id_fkey")
 		// What has begun in main's log must not commit after the shard has left that.
 		counter := int64(30)
 		for scenario, statements := range map[string][]string{

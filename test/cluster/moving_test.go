@@ -52,8 +52,9 @@ func TestMovingAShard(t *testing.T) {
 	must(t, begin("fold"))
 
 	// The change commits when the unfold waits for it. If the unfold does not, it commits afterwards.
+	const toMain = "foreign key from the shard" // which is allowed, and must get its triggers
 	for _, tc := range []struct{ name, change, undo string }{
-		{"foreign key from the shard", "ALTER TABLE eu.report ADD CONSTRAINT k FOREIGN KEY (id) REFERENCES customers", "ALTER TABLE eu.report DROP CONSTRAINT k"},
+		{toMain, "INSERT INTO customers VALUES (1); ALTER TABLE eu.report ADD CONSTRAINT k FOREIGN KEY (id) REFERENCES customers", "ALTER TABLE eu.report DROP CONSTRAINT k"},
 		{"foreign key into the shard", "CREATE TABLE notes (id int REFERENCES eu.orders)", "DROP TABLE notes"},
 		{"default from its sequence", "CREATE TABLE notes (id int DEFAULT nextval('eu.numbers'))", "DROP TABLE notes"},
 		{"materialized view over it", "CREATE MATERIALIZED VIEW notes AS TABLE eu.orders", "DROP MATERIALIZED VIEW notes"},
@@ -69,6 +70,10 @@ func TestMovingAShard(t *testing.T) {
 			switch {
 			case failed != nil && err == nil: // too slow: the unfold has ended the session
 				must(t, begin("fold"))
+			case tc.name == toMain && err == nil:
+				wantRefusal(t, c.Connect("r1").PgConn(), "DELETE FROM customers", "0A000")
+				must(t, begin("fold"))
+				c.Exec("r1", tc.undo)
 			case err == nil || !strings.Contains(out, "cannot have a log of its own"):
 				t.Fatalf("the change has committed, and the unfold says: %v, %s", err, out)
 			default:
