@@ -5,9 +5,10 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"time"
 )
 
-// Share is a control group that gives one job the same part of the processors as each other job. Without it Linux
+// Share is a control group that gives one job its part of the processors. Without it Linux
 // divides them by processes, and a job with forty busy sessions slows a neighbour's single one down twentyfold.
 // The zero value leaves a command where it is.
 type Share struct{ dir string }
@@ -16,8 +17,11 @@ type Share struct{ dir string }
 // Version 2 lets no group have both processes and children with shares.
 var cpuGroup = regexp.MustCompile(`(?m)^\d+:(?:[^:]*,)?cpu(?:,[^:]*)?:(.*)$`)
 
+// heavyJob is the duration from which a job gets two shares. Such jobs have the largest clusters, and keep them busy.
+const heavyJob = 4 * time.Minute
+
 // NewShare creates a group below that of this process, whose limits therefore hold for the job too.
-func NewShare() (Share, error) {
+func NewShare(job Job) (Share, error) {
 	groups, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {
 		return Share{}, err
@@ -27,6 +31,9 @@ func NewShare() (Share, error) {
 		return Share{}, errors.New("the controller cpu is not mounted as version 1 of control groups")
 	}
 	dir, err := os.MkdirTemp(filepath.Join("/sys/fs/cgroup/cpu", string(own[1])), "quorate-job-")
+	if err == nil && job.Expected >= heavyJob {
+		err = os.WriteFile(filepath.Join(dir, "cpu.shares"), []byte("2048"), 0o644) // a group begins with 1024
+	}
 	return Share{dir}, err
 }
 

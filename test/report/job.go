@@ -68,7 +68,7 @@ func (o outcome) print(out io.Writer) {
 }
 
 func (r *jobRunner) run(job queue.Job) outcome {
-	share, err := queue.NewShare()
+	share, err := queue.NewShare(job)
 	if err != nil {
 		r.unshared.Do(func() { fmt.Fprintln(os.Stderr, "report: a job with many processes can starve the others:", err) })
 	}
