@@ -5,7 +5,7 @@ var mutantsOfShortCuts = []mutant{
 	{
 		name:    "statistics acquit any draw",
 		breaks:  "a transaction commits although it has fetched a sequence of another log",
-		objects: []edit{{"draws", "THEN shard OPERATOR(pg_catalog.=) log --", "THEN true --"}},
+		objects: []edit{{"draws", "CONTINUE WHEN shard OPERATOR(pg_catalog.=) log;", "CONTINUE WHEN log OPERATOR(pg_catalog.<>) 'main';"}},
 		tests:   []string{"replication/catalog TestShortCutOfDraws/foreign", "replication/catalog TestDrawsAcrossShards"},
 	},
 	{
