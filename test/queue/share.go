@@ -5,7 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"time"
+	"slices"
 )
 
 // Share is a control group that gives one job its part of the processors. Without it Linux
@@ -17,8 +17,9 @@ type Share struct{ dir string }
 // Version 2 lets no group have both processes and children with shares.
 var cpuGroup = regexp.MustCompile(`(?m)^\d+:(?:[^:]*,)?cpu(?:,[^:]*)?:(.*)$`)
 
-// heavyJob is the duration from which a job gets two shares. Such jobs have the largest clusters, and keep them busy.
-const heavyJob = 4 * time.Minute
+// faultRounds is the test that gets three shares, because it keeps twice as many regions busy as the others. If further
+// jobs got that much, their neighbours would starve.
+const faultRounds = "TestChaos"
 
 // NewShare creates a group below that of this process, whose limits therefore hold for the job too.
 func NewShare(job Job) (Share, error) {
@@ -31,8 +32,8 @@ func NewShare(job Job) (Share, error) {
 		return Share{}, errors.New("the controller cpu is not mounted as version 1 of control groups")
 	}
 	dir, err := os.MkdirTemp(filepath.Join("/sys/fs/cgroup/cpu", string(own[1])), "quorate-job-")
-	if err == nil && job.Expected >= heavyJob {
-		err = os.WriteFile(filepath.Join(dir, "cpu.shares"), []byte("2048"), 0o644) // a group begins with 1024
+	if err == nil && slices.Contains(job.Tests, faultRounds) {
+		err = os.WriteFile(filepath.Join(dir, "cpu.shares"), []byte("3072"), 0o644) // a group begins with 1024
 	}
 	return Share{dir}, err
 }

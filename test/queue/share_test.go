@@ -10,7 +10,7 @@ import (
 )
 
 func TestShareHasTheChildrenOfItsCommand(t *testing.T) {
-	share, err := NewShare(Job{Expected: heavyJob})
+	share, err := NewShare(Job{Tests: []string{faultRounds}})
 	if err != nil {
 		skip.Because(t, skip.NoKernelOption, "%v", err)
 	}
