@@ -24,8 +24,8 @@ import (
 )
 
 // openBusyConsole opens the console of a cluster in which a shard with a long name commits ten times a second, and a
-// region is starting.
-func openBusyConsole(t *testing.T) *browser.Page {
+// region is starting. The changes are applied to the regions first.
+func openBusyConsole(t *testing.T, changes ...func([]admin.RegionStatus)) *browser.Page {
 	postgrestest.SkipIfShort(t)
 	const shard = "customers_europe_west"
 	status := admin.ClusterStatus{Cluster: "main", Region: "r1", Leader: "r1", Voters: 3, Phase1: 2, Phase2: 2}
@@ -35,6 +35,9 @@ func openBusyConsole(t *testing.T) *browser.Page {
 	r := status.Regions
 	r[0].Role, r[0].State, r[0].Writable = admin.RoleLeader, admin.StateLeading, true
 	r[2].State, r[2].Health, r[2].Problems = admin.StateStarting, "the region is starting, and cannot take over from the leader yet", health.Kinds{health.Starting}
+	for _, change := range changes {
+		change(r)
+	}
 	commits, begun, slot := recent.New(recent.SizeBeside), time.Now(), paxosgroup.Slot(1_000_000)
 	server := httptest.NewServer(console.New(console.Config{
 		Region: "r1", Regions: func() []string { return nil },
@@ -43,7 +46,7 @@ func openBusyConsole(t *testing.T) *browser.Page {
 		Examine: answer[diagnosispb.ExamineRequest](&diagnosispb.ExamineReply{Reports: []*diagnosispb.Report{{
 			Findings: []*diagnosispb.Finding{{Severity: "warning", Region: "r2", Problem: "the disk is nearly full", Fix: "df -h /var/lib/quorate"}},
 		}}}),
-		Trace:   answer[diagnosispb.TraceRequest](&diagnosispb.TraceReply{}),
+		Trace:   answer[diagnosispb.TraceRequest](&diagnosispb.TraceReply{Entry: &diagnosispb.Entry{Xid: 48_211_907, Database: "shop", Rows: 12, Bytes: 4096}}),
 		Backups: answer[archiverpb.StatusRequest](&archiverpb.StatusReply{}),
 		Slots:   answer[slotspb.ListRequest](&slotspb.ListReply{}),
 		Commits: func() map[string]*recent.Commits { // The console's calls do not overlap.
@@ -67,6 +70,40 @@ func openBusyConsole(t *testing.T) *browser.Page {
 func awaitNewerCommit(page *browser.Page) {
 	newest := browser.Text("#commits tbody button")
 	page.Await(fmt.Sprint(newest, " > ", page.Eval(newest)), "true")
+}
+
+// brokenWords is an expression for the words of commands and of the waterfall's heading that span two lines.
+const brokenWords = `[...document.querySelectorAll('.command code, .command code *, #waterfall .lead > :last-child')]
+	.flatMap(element => [...element.childNodes].filter(node => node instanceof Text))
+	.flatMap(text => [...text.data.matchAll(/\S+/g)].filter(word => {
+		const range = new Range();
+		range.setStart(text, word.index);
+		range.setEnd(text, word.index + word[0].length);
+		return range.getClientRects().length > 1;
+	})).join()`
+
+func TestConsoleBreaksLinesBetweenWords(t *testing.T) {
+	page := openBusyConsole(t)
+	page.AwaitText("#waterfall .lead", "not traced")
+	for width := 330; width <= 430; width += 10 {
+		page.Resize(width, 844)
+		if broken := page.Eval(brokenWords); broken != "" {
+			t.Errorf("at %d px these words are broken: %s", width, broken)
+		}
+	}
+}
+
+func TestConsoleFitsTheRegionsOnATablet(t *testing.T) {
+	page := openBusyConsole(t, func(r []admin.RegionStatus) { // A healthy cluster's table shares its row with the map.
+		r[2].State, r[2].Health, r[2].Problems = admin.StateFollowing, "ok", nil
+	})
+	page.Await(browser.Text("#verdict"), "All regions healthy")
+	for _, width := range []int{768, 1024, 1100, 1210} {
+		page.Resize(width, 768)
+		if over := page.Eval("document.getElementById('regions').scrollWidth - document.getElementById('regions').clientWidth"); over != "0" {
+			t.Errorf("at %d px the table is %s px too wide", width, over)
+		}
+	}
 }
 
 func TestConsoleOnAPhone(t *testing.T) {

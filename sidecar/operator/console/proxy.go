@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"path"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -21,6 +22,8 @@ import (
 const (
 	answerWithin   = 10 * time.Second
 	answerBytesMax = 16 << 20
+	// pageWithin is short, because the browser shows nothing meanwhile. The page that is served instead tries again.
+	pageWithin = 1500 * time.Millisecond
 )
 
 // Viewer is what the page needs to know about the operator's side.
@@ -42,7 +45,7 @@ type Sidecar struct {
 
 // Proxy serves the console of a sidecar that answers, and nothing else of it. serveState chooses the sidecar.
 type Proxy struct {
-	Sidecars    []Sidecar
+	Sidecars    []Sidecar                        // at least one
 	Credentials credentials.TransportCredentials // as for gRPC, which shares the port
 	Viewer      Viewer
 	// Doctor returns the findings of paxosctl doctor. It reaches regions that one sidecar may not, and knows how the
@@ -65,6 +68,9 @@ func (p *Proxy) Handler() (http.Handler, func()) {
 	mux.Handle("GET /{$}", http.RedirectHandler(Path, http.StatusFound))
 	mux.Handle("GET "+Path+"api/viewer", p.Viewer)
 	mux.Handle("GET "+Path+"api/doctor", shared(findingsMaxAge, p.Doctor))
+	for _, file := range unansweredNeeds {
+		mux.HandleFunc("GET "+Path+"unanswered/"+file, func(w http.ResponseWriter, r *http.Request) { http.ServeFileFS(w, r, assets, "assets/"+file) })
+	}
 	mux.HandleFunc("GET "+Path+"api/state", func(w http.ResponseWriter, r *http.Request) { p.serveState(w, r, transport) })
 	mux.HandleFunc("GET "+Path, func(w http.ResponseWriter, r *http.Request) { p.forward(w, r, transport) })
 	return guard(mux), transport.CloseIdleConnections
@@ -90,19 +96,54 @@ func (p *Proxy) forward(w http.ResponseWriter, r *http.Request, transport http.R
 		http.NotFound(w, r)
 		return
 	}
+	within := answerWithin
+	if r.URL.Path == Path {
+		within = pageWithin
+	}
+	target := url.URL{Path: r.URL.Path, RawQuery: r.URL.RawQuery}
 	var failures []failure
+	// The current sidecar is asked alone, because the page and its files must be of one version.
 	order := p.order()
-	for _, i := range order {
-		a, err := fetch(r.Context(), transport, p.Sidecars[i], url.URL{Path: r.URL.Path, RawQuery: r.URL.RawQuery}, answerWithin)
-		if err != nil {
-			failures = append(failures, failureOf(p.Sidecars[i], err))
-			continue
+	for _, sidecars := range [][]int{order[:1], order[1:]} {
+		i, a, failed := p.fetchAny(r.Context(), transport, sidecars, target, within)
+		if i >= 0 {
+			p.current.CompareAndSwap(int64(order[0]), int64(i))
+			a.write(w)
+			return
 		}
-		p.current.CompareAndSwap(int64(order[0]), int64(i))
-		a.write(w)
-		return
+		failures = append(failures, failed...)
 	}
 	serveUnanswered(w, r, failures)
+}
+
+// fetchAny asks the sidecars with some indexes at once, and returns the first answer with its sidecar's index. If none
+// answers, it returns -1 and the failure of each.
+func (p *Proxy) fetchAny(ctx context.Context, transport http.RoundTripper, sidecars []int, target url.URL, within time.Duration) (int, answer, []failure) {
+	type result struct {
+		sidecar int
+		answer  answer
+		err     error
+	}
+	var asking sync.WaitGroup
+	defer asking.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	results := make(chan result, len(sidecars))
+	for _, i := range sidecars {
+		asking.Go(func() {
+			a, err := fetch(ctx, transport, p.Sidecars[i], target, within)
+			results <- result{i, a, err}
+		})
+	}
+	var failures []failure
+	for range sidecars {
+		r := <-results
+		if r.err == nil {
+			return r.sidecar, r.answer, nil
+		}
+		failures = append(failures, failureOf(p.Sidecars[r.sidecar], r.err))
+	}
+	return -1, answer{}, failures
 }
 
 // order returns the indexes of all sidecars, the current one first.

@@ -16,7 +16,8 @@ import (
 //go:embed unanswered.html
 var unansweredPage string
 
-// unansweredNeeds lists the files to which that page refers.
+// unansweredNeeds lists the files to which that page refers. The proxy serves its own copies below unanswered/, so that
+// they wait for no sidecar.
 var unansweredNeeds = []string{"console.css", "icon.svg", "theme.js"}
 
 // failure says which sidecar did not answer the proxy, and why.
@@ -36,12 +37,9 @@ func serveUnanswered(w http.ResponseWriter, r *http.Request, failures []failure)
 		each = append(each, string(f))
 		fmt.Fprintf(&items, "<li>%s</li>", html.EscapeString(string(f)))
 	}
-	switch file := strings.TrimPrefix(r.URL.Path, Path); {
-	case file == "":
-		answer{http.StatusBadGateway, "text/html; charset=utf-8", []byte(strings.Replace(unansweredPage, "<!-- sidecars -->", items.String(), 1))}.write(w)
-	case slices.Contains(unansweredNeeds, file):
-		http.ServeFileFS(w, r, assets, "assets/"+file)
-	default:
+	if r.URL.Path != Path {
 		http.Error(w, "no sidecar answers ("+strings.Join(each, "; ")+")", http.StatusBadGateway)
+		return
 	}
+	answer{http.StatusBadGateway, "text/html; charset=utf-8", []byte(strings.Replace(unansweredPage, "<!-- sidecars -->", items.String(), 1))}.write(w)
 }

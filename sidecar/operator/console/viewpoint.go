@@ -39,20 +39,27 @@ func viewpointOf(sidecar int, a answer) viewpoint {
 	if json.Unmarshal(a.body, &seen) != nil {
 		return v
 	}
-	reached, voting := 0, 0
 	for _, r := range seen.Regions {
 		if !r.Reachable {
 			v.missing = append(v.missing, r.Name)
 		}
+	}
+	v.source, v.minority = seen.Source, !isMajority(seen.Regions, func(r admin.RegionStatus) bool { return r.Reachable })
+	return v
+}
+
+// isMajority reports whether more than half of the voting regions pass a test.
+func isMajority(regions []admin.RegionStatus, test func(admin.RegionStatus) bool) bool {
+	passed, voting := 0, 0
+	for _, r := range regions {
 		if r.Kind == admin.RoleGateway || r.Kind == admin.RoleLearner {
 			continue
 		}
-		if voting++; r.Reachable {
-			reached++
+		if voting++; test(r) {
+			passed++
 		}
 	}
-	v.source, v.minority = seen.Source, 2*reached <= voting
-	return v
+	return 2*passed > voting
 }
 
 // overrules reports whether this viewpoint shows that another one is that of a region which is cut off.

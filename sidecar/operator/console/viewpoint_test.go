@@ -67,9 +67,8 @@ func TestWhoseStateIsShown(t *testing.T) {
 func TestPageWithoutSidecars(t *testing.T) {
 	p := &Proxy{Sidecars: []Sidecar{{"r1", "r1"}, {"<b>", "r2"}}}
 	for path, words := range map[string]string{
-		Path:                 "<li>&lt;b&gt; at r2: connection refused</li><li>r1 at r1: connection refused</li>",
-		Path + "console.css": "color-scheme",
-		Path + "main.js":     "no sidecar answers (",
+		Path:             "<li>&lt;b&gt; at r2: connection refused</li><li>r1 at r1: connection refused</li>",
+		Path + "main.js": "no sidecar answers (",
 	} {
 		w := httptest.NewRecorder()
 		if p.forward(w, httptest.NewRequest(http.MethodGet, path, nil), reachOf{}); !strings.Contains(w.Body.String(), words) {

@@ -56,15 +56,22 @@ export function table(headings, rows) {
     html('tbody', {}, rows.map(({cells, ...attributes}) => html('tr', attributes, cells.map((content, i) => cell('td', content, i))))));
 }
 
+// unbroken keeps each word that has a hyphen in one piece, because a browser would break the line after the hyphen.
+const unbroken = text => text.split(/(\s+)/).map(word => word.includes('-') ? html('span', {class: 'word'}, word) : word);
+
 // copyable shows a command, and a button that copies it.
 export const copyable = (label, command) => html('div', {class: 'command'},
-  label && muted(label), html('code', {}, command),
+  label && muted(label), html('code', {}, unbroken(command)),
   navigator.clipboard && html('button', {type: 'button', 'data-copy': command, 'aria-label': `Copy ${command}`}, 'Copy'));
+
+// sandboxFlag picks --dir out of flags that are quoted for the shell. paxosctl dev refuses those that name a sidecar.
+const sandboxFlag = flags => flags.match(/ (?:'[^']*'|\\.|[^ '\\])+/g)?.find(flag => flag.startsWith(' --dir=')) ?? '';
 
 // paxosctl returns a command as the viewer types it.
 export function paxosctl(viewer, command, ...args) {
   const quote = word => /^[\w./:,@%+=-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
-  return [`${viewer.program} ${command}${viewer.flags}`, ...args.map(String).map(quote)].join(' ');
+  const flags = command.startsWith('dev ') ? sandboxFlag(viewer.flags) : viewer.flags;
+  return [`${viewer.program} ${command}${flags}`, ...args.map(String).map(quote)].join(' ');
 }
 
 // regionName shows a region in its colour, which is the same all over the page.

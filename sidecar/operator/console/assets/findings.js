@@ -2,8 +2,9 @@
 import {badge, copyable, html, moment, note, paxosctl, show} from './dom.js';
 
 // situation sums up a state. When it changes, the other answers of the sidecar may be out of date.
+// Of the roles only the leader's counts, because a region without a majority alternates between candidate and follower.
 export const situation = state => state && JSON.stringify([state.source, state.condition.code, state.cut_off,
-  state.regions.map(r => [r.reachable, r.role, r.state, r.healthy, state.unwell.includes(r.name) && r.health_codes])]);
+  state.regions.map(r => [r.reachable, r.role === 'leader', r.state, r.healthy, state.unwell.includes(r.name) && r.health_codes])]);
 
 // lasts reports whether a state still has the cause of a finding, as far as a state can show that.
 function lasts(finding, state) {
