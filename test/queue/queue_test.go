@@ -156,6 +156,19 @@ func TestPlacesAreKeptForClusters(t *testing.T) {
 	})
 }
 
+func TestDemandingJobsTakeTurns(t *testing.T) {
+	limits := Limits{Jobs: 4, Clusters: 3}
+	waiting := []Job{{Cluster: true, Tests: demandingTests[1:2]}, {Cluster: true, Tests: []string{"TestOther"}}}
+	first := Job{Cluster: true, Tests: demandingTests[:1]}
+	var running load
+	if running.add(first, 1); limits.next(waiting, running) != 1 {
+		t.Error("the ordinary job does not start in place of a second demanding one")
+	}
+	if running.add(first, -1); limits.next(waiting, running) != 0 {
+		t.Error("a demanding job does not start after the first has ended")
+	}
+}
+
 func TestNothingStartsAfterAnInterruption(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	if left := Run(ctx, make([]Job, 3), Limits{Jobs: 1}, func(Job) { interrupt() }); len(left) != 2 {

@@ -41,9 +41,15 @@ func Run(ctx context.Context, jobs []Job, limits Limits, run func(Job)) (left []
 }
 
 // load counts the jobs that are running.
-type load struct{ clusters, others int }
+type load struct {
+	clusters, others int
+	demanding        int // of these
+}
 
 func (l *load) add(job Job, n int) {
+	if job.demanding() {
+		l.demanding += n
+	}
 	if job.Cluster {
 		l.clusters += n
 	} else {
@@ -59,6 +65,9 @@ func (l Limits) next(waiting []Job, running load) int {
 	}
 	clustersWait := slices.ContainsFunc(waiting, func(j Job) bool { return j.Cluster })
 	return slices.IndexFunc(waiting, func(j Job) bool {
+		if j.demanding() && running.demanding > 0 {
+			return false
+		}
 		if j.Cluster {
 			return running.clusters < l.Clusters
 		}

@@ -17,9 +17,17 @@ type Share struct{ dir string }
 // Version 2 lets no group have both processes and children with shares.
 var cpuGroup = regexp.MustCompile(`(?m)^\d+:(?:[^:]*,)?cpu(?:,[^:]*)?:(.*)$`)
 
-// faultRounds is the test that gets three shares, because it keeps twice as many regions busy as the others. If further
-// jobs got that much, their neighbours would starve.
-const faultRounds = "TestChaos"
+// demandingTests need more than the half of a processor that is one of four equal shares, so they get three shares. Only one
+// of them runs at a time, or their neighbours would starve.
+var demandingTests = []string{
+	"TestChaos",              // It keeps twice as many regions busy as the others.
+	"TestNothingHappens",     // Its load is paced, and its followers must keep up.
+	"Test_existing_database", // Two regions load a thousand tables at once.
+}
+
+func (j Job) demanding() bool {
+	return slices.ContainsFunc(j.Tests, func(test string) bool { return slices.Contains(demandingTests, test) })
+}
 
 // NewShare creates a group below that of this process, whose limits therefore hold for the job too.
 func NewShare(job Job) (Share, error) {
@@ -32,7 +40,7 @@ func NewShare(job Job) (Share, error) {
 		return Share{}, errors.New("the controller cpu is not mounted as version 1 of control groups")
 	}
 	dir, err := os.MkdirTemp(filepath.Join("/sys/fs/cgroup/cpu", string(own[1])), "quorate-job-")
-	if err == nil && slices.Contains(job.Tests, faultRounds) {
+	if err == nil && job.demanding() {
 		err = os.WriteFile(filepath.Join(dir, "cpu.shares"), []byte("3072"), 0o644) // a group begins with 1024
 	}
 	return Share{dir}, err

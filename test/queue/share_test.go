@@ -10,7 +10,7 @@ import (
 )
 
 func TestShareHasTheChildrenOfItsCommand(t *testing.T) {
-	share, err := NewShare(Job{Tests: []string{faultRounds}})
+	share, err := NewShare(Job{Tests: demandingTests[:1]})
 	if err != nil {
 		skip.Because(t, skip.NoKernelOption, "%v", err)
 	}
