@@ -107,6 +107,8 @@ func TestMessagesOfApplications(t *testing.T) {
 	step(emit("'first'")+row+emit("'last'::bytea"), ": outbox=first row outbox=last")
 	step("BEGIN; SAVEPOINT s;"+emit("'undone'")+"ROLLBACK TO s;"+emit("'kept'")+"COMMIT", ": outbox=kept")
 	step("SELECT pg_logical_emit_message(false, 'outbox', 'outside')", "")
+	// The built-in function behind the wrapper writes no mark.
+	step("SET LOCAL ROLE NONE; SELECT pg_catalog.quorate_pg_logical_emit_message(true, 'outbox'::text, 'unmarked'::text);"+row, "public: row")
 	step(`SELECT pg_logical_emit_message(true, p, '{"decided": true, "schema": "", "op": "unlink", "oid": 1}')
 		FROM unnest('{outbox,quorate.ddl,quorate.ddl.large_object,quorate.ddl.level}'::text[]) p`, `: outbox={"decide`)
 	refused("SELECT pg_logical_emit_message(true, 'quorate.other', '')", "42939")

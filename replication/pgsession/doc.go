@@ -7,6 +7,7 @@
 //     from PostgreSQL 17 on. A trigger that writes, like the example in PostgreSQL's documentation,
 //     fails where the fence is closed. So every connection would fail, including those of the
 //     sidecar, which is the only one that can open the fence again.
+//   - command.go bounds the logins of an operator's commands.
 //   - closed.go enters a database that its owner has closed.
 //   - terminate.go ends sessions, the sidecar's and those of clients. signals.go keeps it from signalling one twice, and
 //     reason.go logs and counts them.

@@ -19,7 +19,7 @@ type Check func(context.Context, *pgconn.PgConn) error
 // The server itself may go on. A refused login and a statement that its caller has given up do not count.
 func Lost(err error) bool {
 	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
-		return strings.HasPrefix(pg.Code, "57P0") && pg.Code != codeCannotConnectNow
+		return strings.HasPrefix(pg.Code, "57P0") && pg.Code != CodeCannotConnectNow
 	}
 	if op, ok := errors.AsType[*net.OpError](err); ok {
 		return op.Op != "dial" && !op.Timeout()
@@ -27,8 +27,8 @@ func Lost(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, pgconn.ErrConnClosed)
 }
 
-// codeCannotConnectNow is the SQLSTATE of a server that is starting, recovering or shutting down.
-const codeCannotConnectNow = "57P03"
+// CodeCannotConnectNow is the SQLSTATE of a server that is starting, recovering or shutting down.
+const CodeCannotConnectNow = "57P03"
 
 // Ended reports whether a session that runs no statement is over, without a round trip. A server sends nothing to
 // such a session but the reason for its end, unless the session listens for notifications.

@@ -14,6 +14,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
 	"quorate/test/eventually"
 )
 
@@ -39,7 +40,9 @@ func (p *pair) refreshes(s *Session) (r refreshed) {
 				r.wholes++
 			}
 		}
-		r.bytes += len(tx.Payload.Body)
+		// The state of the roles precedes the view's messages, and grows with the other tests that have used the server.
+		_, contents, _ := bytes.Cut(tx.Payload.Body, []byte(entry.ContentsPrefix))
+		r.bytes += len(contents)
 		p.apply(s, []Transaction{tx})
 	}
 	p.carried(s, "SELECT")
@@ -85,7 +88,7 @@ func TestConcurrentRefreshSendsTheDifference(t *testing.T) {
 		"DELETE FROM src WHERE id IS NULL",
 	} {
 		p.carried(s, change)
-		if r := p.refresh(s, 1, 0, refreshNow); r.bytes > 4000 {
+		if r := p.refresh(s, 1, 0, refreshNow); r.bytes > 1000 {
 			t.Errorf("%s: the refresh takes %d bytes", change, r.bytes)
 		}
 	}

@@ -17,27 +17,18 @@ import (
 
 // A client's cancel key has the process number of its first server session, and a secret of the gateway's.
 // A cancel request may arrive in any region, which then asks all others.
-//
-// Older gateways ask only the region that the process number names: its index in the list of regions stands
-// above sessionBits, and a counter below. Clients get such numbers until the cluster is upgraded, and always
-// from a witness. This gateway does not rely on the index, because it shifts when the members change.
 const (
-	sessionBits = 27 // PostgreSQL's process numbers have at most 22
-	sessionMask = 1<<sessionBits - 1
-
 	shortSecretBytes = 4  // in protocol 3.0
 	longSecretBytes  = 32 // from protocol 3.2 on
 )
 
 // sessions are the open ones, by their cancel keys.
 type sessions struct {
-	region uint32 // the index of this one
 	limits config.Gateway
 
 	moving, recovering *turns.Queue // in which they go to the next leader
 
 	mu    sync.Mutex
-	last  uint32
 	all   map[keyDigest]*session
 	hosts map[string]int // how many there are from each address
 }
@@ -49,10 +40,8 @@ func digestOf(key pgwire.CancelKey) keyDigest {
 	return sha256.Sum256(append(binary.BigEndian.AppendUint32(nil, key.Process), key.Secret...))
 }
 
-func newSessions(region int, limits config.Gateway) *sessions {
-	var b [4]byte
-	_, _ = rand.Read(b[:]) // never fails
-	return &sessions{region: uint32(region), limits: limits, last: binary.BigEndian.Uint32(b[:]), all: map[keyDigest]*session{}, hosts: map[string]int{},
+func newSessions(limits config.Gateway) *sessions {
+	return &sessions{limits: limits, all: map[keyDigest]*session{}, hosts: map[string]int{},
 		moving: turns.New(movingOrder), recovering: turns.New(recoveringOrder)}
 }
 
@@ -77,10 +66,6 @@ func (s *sessions) add(one *session, process, minor uint32) error {
 	}
 	if r != nil {
 		return r
-	}
-	for process&sessionMask == 0 {
-		s.last++
-		process = s.region<<sessionBits | s.last&sessionMask
 	}
 	for taken := true; taken; taken = s.all[digestOf(one.key)] != nil {
 		_, _ = rand.Read(secret) // never fails

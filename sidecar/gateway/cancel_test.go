@@ -14,7 +14,7 @@ import (
 )
 
 func TestLimitsOfSessions(t *testing.T) {
-	all := newSessions(0, config.Gateway{SessionsMax: 3, SessionsPerAddressMax: 2})
+	all := newSessions(config.Gateway{SessionsMax: 3, SessionsPerAddressMax: 2})
 	first := &session{host: "10.0.0.1"}
 	add := func(s *session, refused string) {
 		t.Helper()
@@ -76,23 +76,6 @@ func testProcessNumbers(t *testing.T, all *regions) {
 				cancelled(conn, leader, "57014", func(*pgx.Conn) { through.cancel(t.Context(), key) })
 			}
 		}
-		conn.Close(t.Context())
-	}
-
-	// A witness gives out such numbers at any log level. The index is that of its file, so after a change of
-	// the members it may be that of another region, or of none.
-	all.elect("r1")
-	of := all.gateways["r2"].sessions
-	name := func(index uint32) {
-		of.mu.Lock()
-		defer of.mu.Unlock()
-		of.region = index
-	}
-	defer name(1)
-	for _, index := range []uint32{2, 7} {
-		name(index)
-		conn := connect(t, all.dsn("r2", "client:secret", ""))
-		cancelled(conn, "r1", "57014", func(*pgx.Conn) { all.gateways["r1"].cancel(t.Context(), keyOf(conn)) })
 		conn.Close(t.Context())
 	}
 }

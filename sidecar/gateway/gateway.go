@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -85,7 +84,7 @@ type listener struct {
 func New(cfg Config) *Gateway {
 	region := cfg.Region.Region
 	g := &Gateway{cfg: cfg, leaders: routing.NewLeaders(region), pool: localserver.NewPool(cfg.Region.Gateway.ReuseSessions),
-		sessions: newSessions(slices.IndexFunc(cfg.Region.Regions, func(r config.Region) bool { return r.Name == region }), cfg.Region.Gateway)}
+		sessions: newSessions(cfg.Region.Gateway)}
 	g.local = localserver.New(localserver.Config{Region: cfg.Region, Database: cfg.Database, Prober: cfg.Prober, Leaders: g.leaders, Pool: g.pool,
 		CancelClient: g.cancelHere, Fresh: func(ctx context.Context, since time.Time) error { return g.new.await(ctx, since) },
 		Routines: func(ctx context.Context, id entry.Database) *localserver.Routines { return &g.database(ctx, id).served },

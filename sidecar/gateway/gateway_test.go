@@ -527,6 +527,19 @@ func TestGateway(t *testing.T) {
 				t.Errorf("%s, %s on %s: %v, want %q", tc.options, tc.command, tc.dsn, err, tc.want)
 			}
 		}
+		// After these the gateway asks for the level of reading, and such a connection has no extended protocol.
+		for _, first := range []string{"SELECT version()", "SET quorate.read = local", "BEGIN; SELECT pg_is_in_recovery(); COMMIT"} {
+			conn, err := pgconn.Connect(t.Context(), reads+"replication=database")
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, command := range []string{first, "IDENTIFY_SYSTEM", "SELECT 1"} {
+				if _, err := conn.Exec(t.Context(), command).ReadAll(); err != nil {
+					t.Errorf("%s in a replication connection, after %s: %v", command, first, err)
+				}
+			}
+			conn.Close(t.Context())
+		}
 	})
 	t.Run("cancels", func(t *testing.T) {
 		for _, version := range []string{"3.0", "3.2"} {

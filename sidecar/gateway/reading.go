@@ -211,10 +211,12 @@ func (s *session) learnLevel() bool {
 func (s *session) askServer(statement string, columns int) (rows [][]string, known bool) {
 	b, q := s.backend, s.askLocked(s.ctx)
 	s.reading.asks = true
+	run := script.RunOne
+	if pgwire.IsReplication(s.request.Parameters) {
+		run = script.Query
+	}
 	s.mu.Unlock()
-	var request script.Script
-	request.Run(statement)
-	rows, reported, err := request.Send(q)
+	rows, reported, err := run(q, statement)
 	if err == nil {
 		err = s.tell(reported)
 	}

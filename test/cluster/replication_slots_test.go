@@ -216,6 +216,23 @@ func TestReplicationSlots(t *testing.T) {
 		return nil
 	})
 
+	// A request to cancel ends a stream, and frees its slot.
+	createSlot(t, other, "cancelled", "", "nothing")
+	for range 2 {
+		reader := c.replicate("copier", follower)
+		if err := errors.Join(startStream(t.Context(), reader, "cancelled", 0), reader.CancelRequest(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		within, stop := context.WithTimeout(t.Context(), 20*time.Second)
+		var err error
+		for err == nil {
+			_, err = reader.ReceiveMessage(within)
+		}
+		stop()
+		wantCode(t, "a stream that is cancelled", err, "57014")
+	}
+	wantRow(t, other, "DROP_REPLICATION_SLOT cancelled", "")
+
 	// A stream is no idle session, and wal_sender_timeout says how long its consumer may be silent.
 	silent := c.replicate("copier", follower)
 	createSlot(t, silent, "silent", "TEMPORARY", "nothing")

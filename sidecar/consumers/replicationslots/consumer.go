@@ -62,7 +62,7 @@ func (c *consumer) cancellable(ctx context.Context) (_ context.Context, done fun
 	}
 }
 
-// Cancel ends the wait of the session with a process of this region's server, if it is creating or dropping a slot.
+// Cancel ends the command of the session with a process of this region's server, if that creates, drops or streams a slot.
 func (s *Service) Cancel(process uint32) {
 	if cancel, waits := s.waits.Load(process); waits && process != 0 {
 		cancel.(context.CancelCauseFunc)(refuse(codeCancelled, "", "canceling statement due to user request"))

@@ -266,7 +266,13 @@ func (s *session) stream(ctx context.Context, command walsend.StartReplication) 
 	if err != nil {
 		return err
 	}
-	return s.consumer.stream(ctx, s.client, command, timeout, settings)
+	ctx, done := s.consumer.cancellable(ctx)
+	defer done()
+	err = s.consumer.stream(ctx, s.client, command, timeout, settings)
+	if err != nil && ctx.Err() != nil && !walsend.Started(err) { // the step that was interrupted has other words for it
+		return context.Cause(ctx)
+	}
+	return err
 }
 
 func (s *session) create(ctx context.Context, command walsend.CreateSlot, status byte) ([]byte, error) {

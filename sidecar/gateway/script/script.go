@@ -74,6 +74,25 @@ func (s *Script) Send(conn io.ReadWriter) (rows [][]string, reported []byte, err
 	s.Add(&pgproto3.Sync{})
 	s.Add(&pgproto3.Close{ObjectType: 'S', Name: ownStatement}) // after an error too
 	s.Add(&pgproto3.Sync{})
+	return s.exchange(conn, s.syncs+2)
+}
+
+// RunOne sends a script of one statement.
+func RunOne(conn io.ReadWriter, statement string) (rows [][]string, reported []byte, err error) {
+	var s Script
+	s.Run(statement)
+	return s.Send(conn)
+}
+
+// Query is RunOne for a replication connection, which has no extended protocol. Any other session would lose its unnamed statement.
+func Query(conn io.ReadWriter, statement string) (rows [][]string, reported []byte, err error) {
+	var s Script
+	s.Add(&pgproto3.Query{String: statement})
+	return s.exchange(conn, 1)
+}
+
+// exchange writes the messages, and reads until ReadyForQuery has come so many times.
+func (s *Script) exchange(conn io.ReadWriter, readies int) (rows [][]string, reported []byte, err error) {
 	if s.err != nil {
 		return nil, nil, s.err
 	}
@@ -85,7 +104,7 @@ func (s *Script) Send(conn io.ReadWriter) (rows [][]string, reported []byte, err
 	}()
 	var failed error
 	s.Failed, s.Described = map[int]bool{}, map[int][]byte{}
-	for room, ready := answerBytesMax, 0; ready < s.syncs+2; {
+	for room, ready := answerBytesMax, 0; ready < readies; {
 		kind, body, err := pgwire.ReadMessage(conn, room)
 		if err != nil {
 			return nil, reported, err // the write may go on beside the caller's last one, until the caller closes the connection

@@ -42,7 +42,8 @@ type gate struct {
 //   - Within a transaction block only the tag COMMIT can tell of a commit. It is held.
 //   - Outside one, or where that is not known, the server commits without saying when: before the last
 //     tag of a query, at a Sync, within a procedure. If the wait is owed, every message is held.
-//     If it is only doubtful, those that report success are, unless an error came first.
+//     If it is only doubtful, those that report success are, unless an error came first. No commit precedes the tag BEGIN
+//     without a message of its own.
 //
 // A message that is held leaves when a wait has ended that began after the message had arrived. The
 // server commits before it writes, so that wait covers each commit that the message can tell of.
@@ -57,7 +58,7 @@ func (g *gate) holds(kind byte, body []byte, position uint64, d doubt) bool {
 	case g.owed:
 		return true
 	}
-	return !g.failed && (ends || kind == commandComplete || kind == notification)
+	return !g.failed && (ends || kind == commandComplete && !isBegin(body) || kind == notification)
 }
 
 // needsApplied errs towards the longer wait: PostgreSQL does not say which one was cancelled.
@@ -67,6 +68,10 @@ func (g *gate) owe(applied bool) { g.owed, g.applied = true, g.applied || applie
 
 func isCommit(tag []byte) bool {
 	return bytes.HasPrefix(tag, []byte("COMMIT")) || bytes.HasPrefix(tag, []byte("PREPARE TRANSACTION"))
+}
+
+func isBegin(tag []byte) bool {
+	return bytes.HasPrefix(tag, []byte("BEGIN")) || bytes.HasPrefix(tag, []byte("START TRANSACTION"))
 }
 
 // passed takes a message that leaves, and reports whether a transaction has ended with it.
@@ -82,7 +87,7 @@ func (g *gate) passed(kind byte, body []byte) (ended bool) {
 			g.inBlock, ended = false, true
 		case string(tag) == "ROLLBACK": // perhaps only to a savepoint
 			g.inBlock = false
-		case string(tag) == "BEGIN" || string(tag) == "START TRANSACTION":
+		case isBegin(tag):
 			g.inBlock = true
 		case string(tag) == "ALTER DATABASE":
 			g.database = true
