@@ -2,6 +2,7 @@ package sidecar
 
 import (
 	"context"
+	"os"
 
 	"quorate/sidecar/checks/schemaproof"
 	"quorate/sidecar/host/config"
@@ -13,6 +14,10 @@ import (
 // proveSchema tries the schema whenever it has changed, until ctx ends.
 func (p *process) proveSchema(ctx context.Context, parts *parts) error {
 	if p.db == nil {
+		return nil
+	}
+	if os.Getenv(schemaproof.Variable) == "off" {
+		p.log.Warn("not trying whether the schema loads, because " + schemaproof.Variable + " is off")
 		return nil
 	}
 	prover := &schemaproof.Prover{Interval: schemaproof.Interval, Changes: parts.region.SchemaChanges, Logger: p.log,

@@ -32,6 +32,21 @@ const (
 	grantAll     = "GRANT ALL ON SCHEMA public TO " + ordinaryRole + "; GRANT ALL ON counted, counted_id_seq TO " + ordinaryRole
 )
 
+// PostgreSQL sorts relations into 1 024 partitions by a hash of their OIDs and their database's, and takes no lock by its fast path
+// in a partition that has an exclusive one. A new table that shares its partition with a busy catalog therefore makes the rest of
+// its transaction several percent dearer. The sandbox leaves the counter of OIDs at a different place in each run, so
+// advanceOIDs moves it to firstOID, and every run counts tables with the same OIDs.
+const (
+	firstOID    = "32768"
+	advanceOIDs = `DO $$ DECLARE taken oid; BEGIN
+		LOOP
+			taken := pg_nextoid('pg_am', 'oid', 'pg_am_oid_index');
+			EXIT WHEN taken >= ` + firstOID + ` - 1;
+		END LOOP;
+		ASSERT taken < ` + firstOID + `, format('the sandbox has used the OIDs up to %s: raise firstOID', taken);
+	END $$`
+)
+
 // countedServer is a server under valgrind, which writes a file for each process that ends.
 type countedServer struct {
 	postgres.Server
@@ -144,7 +159,8 @@ func (s *countedServer) countSessions(ctx context.Context, database string, repo
 	ours, plain := s.DSN(database)+"?sslmode=disable", s.DSN("plain")+"?sslmode=disable"
 	// These first sessions also write the files from which later ones fill their caches.
 	if _, err := s.session(ctx, ours, queries([]string{"SELECT quorate.open_fence('main', 1000000, 1)", "SELECT quorate.note_opened()",
-		permitEarly, "CREATE DATABASE plain TEMPLATE template0 STRATEGY file_copy", "CREATE ROLE " + ordinaryRole, grantAll, insertRow}, nil), 0); err != nil {
+		permitEarly, advanceOIDs, "CREATE DATABASE plain TEMPLATE template0 STRATEGY file_copy", "CREATE ROLE " + ordinaryRole,
+		grantAll, insertRow}, nil), 0); err != nil {
 		return err
 	}
 	if _, err := s.session(ctx, plain, queries([]string{createTable, grantAll, insertRow}, nil), 0); err != nil {

@@ -49,7 +49,9 @@ type liveSession struct {
 // start creates the grid's tables at full speed, and then puts the servers under callgrind. The caller's thread must outlive them.
 func (c *liveCluster) start(ctx context.Context) (err error) {
 	settings := map[string]string{"autovacuum": "off", "jit": "off", "checkpoint_timeout": "1h"}
-	c.sandbox, err = sandbox.New(ctx, sandbox.Options{Dir: c.dir, QuorateBin: c.program, Regions: new(2), Learners: []string{"r2"}, PostgresSettings: settings})
+	c.sandbox, err = sandbox.New(ctx, sandbox.Options{Dir: c.dir, QuorateBin: c.program, Regions: new(2), Learners: []string{"r2"}, PostgresSettings: settings,
+		// This cluster lives long enough for a comparison of the regions, whose snapshots would keep replay from pruning pages.
+		Settings: map[string]string{"verify.every": "0s"}})
 	if err != nil {
 		return err
 	}

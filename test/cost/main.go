@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"quorate/deploy/sandbox"
+	"quorate/sidecar/checks/schemaproof"
 	"quorate/sidecar/shard/pacing"
 )
 
@@ -80,7 +81,9 @@ func run(ctx context.Context, o options) (err error) {
 		return err
 	}
 	// With pacing, the load of the machine would decide how many commits share a batch of replay.
-	if err := os.Setenv(pacing.Variable, "off"); err != nil {
+	// The clock would also decide on which figure the proof of the schema falls. Its snapshot keeps old row versions from being
+	// pruned and its commands invalidate caches, which makes a batch of replay up to 12 % dearer for as long as it runs.
+	if err := errors.Join(os.Setenv(pacing.Variable, "off"), os.Setenv(schemaproof.Variable, "off")); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, runMax)

@@ -28,6 +28,9 @@ const (
 	discardEvery = 5 * time.Second
 )
 
+// Variable is an environment variable for measurements: with the value "off", the sidecar tries the schema only on request.
+const Variable = "QUORATE_SCHEMA_PROOF"
+
 // Prover decides when the schema is tried, and what HEALTH says of the result.
 type Prover struct {
 	Interval time.Duration
