@@ -59,8 +59,8 @@ is under /var/tmp/quorate-….`,
 					if r.Region == region && strings.Contains(r.State, "paused") {
 						fmt.Fprintf(os.Stderr, "%s: %s, until `%s dev resume %[1]s --dir %[4]s`\n", region, r.State, called, inShell(st.Dir))
 					}
-					if r.Region == region && r.Partitioned {
-						fmt.Fprintf(os.Stderr, "%s: cut off, until `%s dev heal %[1]s --dir %[3]s`\n", region, called, inShell(st.Dir))
+					if r.Region == region {
+						tellCutOff(r, st.Dir)
 					}
 				}
 				return err
@@ -634,6 +634,13 @@ arrives any more. Connections stay open and silent, as in a real partition.`,
 	}
 }
 
+// tellCutOff says how to reconnect a region, if it is cut off.
+func tellCutOff(r sandbox.RegionStatus, dir string) {
+	if r.Partitioned {
+		fmt.Fprintf(os.Stderr, "%s: cut off, until `%s dev heal %[1]s --dir %[3]s`\n", r.Region, called, inShell(dir))
+	}
+}
+
 func devHealCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:     "heal [REGION...]",
@@ -644,7 +651,14 @@ func devHealCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.Heal(cmd.Context(), args...)
+			if err := c.Heal(cmd.Context(), args...); err != nil {
+				return err
+			}
+			st, err := c.Status(cmd.Context())
+			for _, r := range st.Regions {
+				tellCutOff(r, st.Dir)
+			}
+			return err
 		},
 	}
 }

@@ -12,7 +12,8 @@ func TestFix(t *testing.T) {
 		fixes.CheckNetwork.Text():                        "paxosctl dev heal r2 --dir /box",
 		fixes.ReviveSidecar.Text():                       start,
 		fixes.ReviveServer.Text():                        start,
-		fixes.ShowServerLoad.Text() + " # it is slow":    start,
+		fixes.ShowServerLoad.Text() + " # it is slow":    "paxosctl dev status --dir /box; top # it is slow",
+		fixes.CheckServer.Text():                         "quorate check --config /box/r2/region.yaml",
 		fixes.ShowLog.Text():                             showLog,
 		fixes.ShowRecentLog.Text("10") + " # says why":   showLog,
 		fixes.SearchLog.Text("archiv|backup"):            showLog,
@@ -25,5 +26,8 @@ func TestFix(t *testing.T) {
 		if got := Fix(text, "/box", "r2"); got != want {
 			t.Errorf("%s\ngot  %s\nwant %s", text, got, want)
 		}
+	}
+	if got := Fix(fixes.ShowLog.Text(), "/box", ""); got != "tail -n 50 /box/*/log/quorate.log" {
+		t.Errorf("without a region: %s", got)
 	}
 }

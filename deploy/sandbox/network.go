@@ -80,7 +80,7 @@ func (n *network) partition(regions []string) error {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.islands = append(n.islands, slices.Clone(regions))
+	n.islands = append(n.islands, slices.Compact(slices.Sorted(slices.Values(regions))))
 	n.enforce()
 	return nil
 }
@@ -96,8 +96,7 @@ func (n *network) heal(regions []string) error {
 	var left [][]string
 	if len(regions) > 0 {
 		for _, island := range n.islands {
-			island = slices.DeleteFunc(slices.Clone(island), func(r string) bool { return slices.Contains(regions, r) })
-			if len(island) > 0 {
+			if island = n.without(island, regions); len(island) > 0 {
 				left = append(left, island)
 			}
 		}
@@ -110,6 +109,24 @@ func (n *network) heal(regions []string) error {
 	}
 	n.enforce()
 	return nil
+}
+
+// without returns the regions that a partition still cuts off when some are healed. If it was made by naming a majority, and none of
+// these is healed, then the others are the ones that seem cut off. So healing such a region ends its separation from the majority.
+func (n *network) without(island, healed []string) []string {
+	isHealed := func(region string) bool { return slices.Contains(healed, region) }
+	if n.isMajority(island) && !slices.ContainsFunc(island, isHealed) {
+		var others []string
+		for _, r := range n.description.Regions {
+			if !slices.Contains(island, r.Name) {
+				others = append(others, r.Name)
+			}
+		}
+		if slices.ContainsFunc(others, isHealed) {
+			island = others
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(island), isHealed)
 }
 
 // silence keeps everything back that one region sends to the other.
@@ -170,11 +187,15 @@ func (n *network) enforce() {
 	}
 }
 
-// partitioned reports whether a region was cut off and not healed.
+// partitioned reports whether a region is on the smaller side of a partition. Of two equal sides, that is the one that was named.
 func (n *network) partitioned(region string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return slices.ContainsFunc(n.islands, func(island []string) bool { return slices.Contains(island, region) })
+	return slices.ContainsFunc(n.islands, func(island []string) bool { return slices.Contains(island, region) != n.isMajority(island) })
+}
+
+func (n *network) isMajority(regions []string) bool {
+	return 2*len(regions) > len(n.description.Regions)
 }
 
 func (n *network) known(regions []string) error {

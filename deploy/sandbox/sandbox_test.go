@@ -298,6 +298,18 @@ func TestDelaysAndPartitions(t *testing.T) {
 		t.Fatal(err)
 	}
 	check("all healed", map[string]bool{"r1>r3": true, "r3>r4": true})
+	if err := s.Partition(ctx, "r1", "r2", "r3"); err != nil {
+		t.Fatal(err)
+	}
+	for _, r := range s.Status(ctx).Regions {
+		if r.Partitioned != (r.Region == "r4") {
+			t.Errorf("beside a majority without r4, %s is cut off: %t", r.Region, r.Partitioned)
+		}
+	}
+	if err := s.Heal(ctx, "r4"); err != nil {
+		t.Fatal(err)
+	}
+	check("a region outside a majority healed", map[string]bool{"r1>r4": true, "r4>r2": true, "r1>r3": true})
 }
 
 func TestConnectionsAreReadFromTheKernel(t *testing.T) {
