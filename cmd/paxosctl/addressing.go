@@ -19,6 +19,7 @@ import (
 
 	"quorate/deploy/sandbox"
 	"quorate/sidecar/status/admin/adminpb"
+	"quorate/sidecar/status/outage"
 )
 
 const (
@@ -254,11 +255,14 @@ func unreachable[T any](answers []answered[T]) error {
 	for i, a := range answers {
 		reasons[i] = fmt.Sprintf("%s: %s", a.endpoint.Admin, plain(status.Convert(a.err).Message()))
 	}
+	if !slices.ContainsFunc(answers, func(a answered[T]) bool { return status.Code(a.err) != codes.PermissionDenied }) {
+		return coded(exitUnreachable, "no sidecar admits this client (%s)", strings.Join(reasons, "; "))
+	}
 	hint := "check that it is running and that this is its listen.admin"
 	switch {
 	case asked.in != nil:
 		hint = "see paxosctl dev status --dir " + asked.dir
-	case asked.how == nil:
+	case asked.how == nil && !outage.IsOtherProgram(answers[0].err):
 		hint += "; if its region.yaml has a section tls, give paxosctl a certificate with --cert, or run it as root on that machine"
 	}
 	if asked.in == nil && asked.Admin == defaultAdminAddress {

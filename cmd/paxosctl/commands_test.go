@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"net"
@@ -425,6 +426,15 @@ func TestNobodyAtTheUsualAddress(t *testing.T) {
 	err := unreachable([]answered[int]{{endpoint: endpoint{Admin: defaultAdminAddress}, err: context.DeadlineExceeded}})
 	if exitCode(err) != exitUnreachable || !strings.Contains(err.Error(), "--dir the directory of a sandbox") {
 		t.Error(err)
+	}
+}
+
+func TestAnotherProgramNeedsNoCertificate(t *testing.T) {
+	for reason, advised := range map[string]bool{"error reading server preface: http2: frame too large": false, "error reading server preface: EOF": true} {
+		err := unreachable([]answered[int]{{endpoint: endpoint{Admin: "127.0.0.1:80"}, err: errors.New(reason)}})
+		if strings.Contains(err.Error(), "--cert") != advised {
+			t.Errorf("%s: %v", reason, err)
+		}
 	}
 }
 

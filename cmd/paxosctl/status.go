@@ -78,10 +78,10 @@ func (a *addressing) viewOf(cmd *cobra.Command, shard string, enough func([]stat
 }
 
 // completeLeaderless asks the leader about the regions that hear no leader, because these know neither what they lack
-// nor whether they are cut off. Without its answer, their own words stay.
+// nor whether they are cut off. Without its answer, their own words stay. If no region leads, it asks each which others it reaches.
 func (a *addressing) completeLeaderless(cmd *cobra.Command, shard string, v *admin.ClusterStatus) {
 	leaderless := func(r admin.RegionStatus) bool { return r.Problems.Has(health.NoLeader) }
-	if v.Leader == "" || !slices.ContainsFunc(v.Regions, leaderless) {
+	if !slices.ContainsFunc(v.Regions, leaderless) {
 		return
 	}
 	endpoints, err := a.endpoints(cmd)
@@ -94,6 +94,16 @@ func (a *addressing) completeLeaderless(cmd *cobra.Command, shard string, v *adm
 		s, err := c.Status(ctx, &adminpb.StatusRequest{All: true, Shard: shard})
 		return admin.StatusFromProto(s), err
 	})
+	if v.Leader == "" {
+		var views []admin.ClusterStatus
+		for _, answer := range answers {
+			if answer.err == nil {
+				views = append(views, answer.value)
+			}
+		}
+		diagnosis.MarkCutOff(v, views)
+		return
+	}
 	leader := slices.IndexFunc(answers, ofLeader)
 	if leader < 0 {
 		return

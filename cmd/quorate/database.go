@@ -24,6 +24,7 @@ import (
 	"quorate/sidecar/host/fixes"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/postgres/probing"
+	"quorate/sidecar/status/outage"
 	"quorate/sidecar/status/site"
 )
 
@@ -37,11 +38,15 @@ func connect(ctx context.Context, cfg config.Config) (*pgx.Conn, error) {
 	if !cfg.Own().HasDatabase() {
 		return nil, errNoDatabase(cfg)
 	}
-	parsed, err := pgx.ParseConfig(cfg.Postgres.DSN)
+	parsed, err := pgsession.ParseForCommand(cfg.Postgres.DSN)
 	if err != nil {
-		return nil, fmt.Errorf("postgres.dsn: %w", pgsession.RedactDSNError(err))
+		return nil, fmt.Errorf("postgres.dsn: %w", err)
 	}
 	conn, err := pgsession.Connect(ctx, parsed, pgsession.Options{Name: operatorSession, Role: cfg.Postgres.Superuser})
+	if errors.Is(err, context.DeadlineExceeded) {
+		return nil, fmt.Errorf("%s\nSee whether it hangs or is overloaded: %s\nconnect_timeout in postgres.dsn gives it more than %s",
+			outage.Server(cfg.Region, err), fixes.ShowServerLoad.Text(), parsed.ConnectTimeout)
+	}
 	if err != nil {
 		if lacking := lackingToTakeOn(ctx, parsed, cfg.Postgres.Superuser); lacking != nil {
 			return nil, lacking

@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -16,6 +17,23 @@ import (
 	"quorate/replication/catalog"
 	"quorate/test/eventually"
 )
+
+func TestCheckOfAServerThatHangs(t *testing.T) {
+	hanging, err := net.Listen("tcp", "127.0.0.1:0") // the kernel completes connections, and nothing reads them
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer hanging.Close()
+	file := filepath.Join(t.TempDir(), "region.yaml")
+	text := fmt.Sprintf(`{cluster: c, region: r1, data_dir: /tmp/none, tls: {insecure: true}, postgres: {dsn: "postgres://postgres@%s/app?connect_timeout=1"},
+  regions: [{name: r1, peer: "h:1"}]}`, hanging.Addr())
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := execute(t, "check", "--config", file); err == nil || !strings.Contains(err.Error(), "PostgreSQL in r1 does not answer a login in time") {
+		t.Errorf("got %v", err)
+	}
+}
 
 // quorate check prints the statements that give an ordinary role what it lacks: after
 // them it finds nothing missing.

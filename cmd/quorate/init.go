@@ -114,9 +114,9 @@ const localServer = "postgres://postgres@/?host=/var/run/postgresql"
 const maintenance = "postgres"
 
 func openForInit(ctx context.Context, dsn string) (*pgx.Conn, error) {
-	parsed, err := pgx.ParseConfig(dsn)
+	parsed, err := pgsession.ParseForCommand(dsn)
 	if err != nil {
-		return nil, &usageError{fmt.Errorf("--dsn: %w", pgsession.RedactDSNError(err))}
+		return nil, &usageError{fmt.Errorf("--dsn: %w", err)}
 	}
 	if parsed.Database == "" {
 		parsed.Database = maintenance

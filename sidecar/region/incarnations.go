@@ -72,7 +72,7 @@ func (r *Region) runIncarnations(ctx context.Context, db *pgserver.Server, membe
 
 // fail shows an error in HEALTH, and logs it if it is new.
 func (r *Region) fail(err error) {
-	problem := health.Of(err.Error(), cmp.Or(pgserver.LockoutFix(err), health.CheckServer))
+	problem := health.Of(outage.Server(r.cfg.Region, err), cmp.Or(pgserver.LockoutFix(err), health.CheckServer))
 	st := r.main.Group().Status()
 	if down := outage.ServerDown(r.cfg.Region, st.Membership.Votes(st.ID), err); down != "" {
 		problem = health.Of(down, outage.StartServer)

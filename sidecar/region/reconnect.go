@@ -8,6 +8,7 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/capture"
+	"quorate/replication/pgsession"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/shard"
 )
@@ -30,10 +31,6 @@ const (
 
 // followerAsksWithin bounds a follower's question whether its server is shutting down.
 const followerAsksWithin = time.Second
-
-// cannotConnectNow is the SQLSTATE of a server that is starting, recovering or shutting
-// down.
-const cannotConnectNow = "57P03"
 
 // adminShutdown is the SQLSTATE with which a server ends its sessions.
 const adminShutdown = "57P01"
@@ -91,15 +88,15 @@ func (c *connection) shutsDown(ctx context.Context, why error) bool {
 	if !led && !pgserver.IsCode(why, adminShutdown) { // The region stays electable meanwhile, although its server may hang.
 		ctx, cancel := context.WithTimeout(ctx, followerAsksWithin)
 		defer cancel()
-		return pgserver.IsCode(c.server.Knock(ctx), cannotConnectNow)
+		return pgserver.IsCode(c.server.Knock(ctx), pgsession.CodeCannotConnectNow)
 	}
 	err := c.server.Knock(ctx)
-	if err != nil && ctx.Err() == nil && !pgserver.IsCode(err, cannotConnectNow) {
+	if err != nil && ctx.Err() == nil && !pgserver.IsCode(err, pgsession.CodeCannotConnectNow) {
 		// The server may be hanging. Give up leadership now instead of waiting until
 		// all connections to it have ended.
 		c.shards.GiveWay(why)
 	}
-	return pgserver.IsCode(err, cannotConnectNow)
+	return pgserver.IsCode(err, pgsession.CodeCannotConnectNow)
 }
 
 // lastCommits returns when a leader's server that is shutting down has made its last

@@ -15,6 +15,7 @@ import (
 	"quorate/sidecar/postgres/pgserver/purpose"
 	"quorate/sidecar/status/health"
 	"quorate/sidecar/status/liveness"
+	"quorate/sidecar/status/outage"
 	"quorate/tick"
 )
 
@@ -61,7 +62,7 @@ func (c *connection) watchdog(ctx context.Context) error {
 			return w.stopWrites(ctx, fault)
 		}
 		if ended := w.watching.Outcome(c.watch, err); ended != nil {
-			return fmt.Errorf("PostgreSQL does not answer: %w", ended)
+			return fmt.Errorf("%s: %w", outage.ServerSilent, ended)
 		}
 		if err != nil {
 			continue

@@ -65,7 +65,12 @@ func (s *Shard) unreceived(learned paxosgroup.Slot) time.Duration {
 	return 0
 }
 
-// ownLag returns how far this region's database is behind, whether or not its log has the entries. The caller holds mu.
+// dataAge returns the age of the oldest entry that this region's database lacks, whether or not its log has that. The caller holds mu.
+func (s *Shard) dataAge(now time.Time) time.Duration {
+	return max(s.view.chosenAt.lag(s.role.applied, s.view.learned, now), s.unreceived(s.view.learned))
+}
+
+// ownLag returns how far this region's database is behind: dataAge, or the time that replay needs if that is longer. The caller holds mu.
 func (s *Shard) ownLag(standsStill bool, now time.Time) time.Duration {
 	if standsStill || s.role.held {
 		s.role.catchUp.Interrupt()
@@ -74,9 +79,18 @@ func (s *Shard) ownLag(standsStill bool, now time.Time) time.Duration {
 	return max(s.role.catchUp.Lag(now, uint64(learned-min(learned, applied)), s.view.chosenAt.lag(applied, learned, now)), s.unreceived(learned))
 }
 
-// caughtUp reports whether a database with this lag is good for reads. Under steady writes some chosen entry
-// is nearly always waiting, even in the leader, so it cannot be asked to have applied them all.
-func caughtUp(lag time.Duration) bool { return lag <= admin.CaughtUpWithin }
+// caughtUp reports whether a database is good for reads. Under steady writes some chosen entry is nearly always waiting, even in
+// the leader, so it cannot be asked to have applied them all. Readers care how old the data is, and not how long replay will need:
+// two slow batches would otherwise take all followers from a load balancer at once. The entries that the sidecar has found in its log
+// may have any age, so the database must have all of these.
+func (v *logView) caughtUp(applied paxosgroup.Slot, age time.Duration) bool {
+	return applied >= v.undated && age <= admin.CaughtUpWithin
+}
+
+// othersCaughtUp reports whether the database is good for reads in every shard beside main that has a log of its own. The caller holds mu.
+func (set *Set) othersCaughtUp(now time.Time) bool {
+	return !slices.ContainsFunc(set.running[1:], func(s *Shard) bool { return s.Apart() && !s.view.caughtUp(s.role.applied, s.dataAge(now)) })
+}
 
 // electionWithin is how long a region can be without a leader during an ordinary election.
 func electionWithin(lease time.Duration) time.Duration { return max(2*lease, leaderWithin) }

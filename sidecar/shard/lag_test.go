@@ -63,8 +63,17 @@ func TestCaughtUpBesideWriters(t *testing.T) {
 	start := time.Now()
 	chosen.add(10, start)
 	for waited, want := range map[time.Duration]bool{20 * time.Millisecond: true, 5 * time.Second: true, 6 * time.Second: false} {
-		if got := caughtUp(chosen.lag(9, 10, start.Add(waited))); got != want {
+		if got := new(logView).caughtUp(9, chosen.lag(9, 10, start.Add(waited))); got != want {
 			t.Errorf("an entry has waited for %v: caught up is %v", waited, got)
+		}
+	}
+}
+
+func TestBacklogOfUnknownAgeIsNotCaughtUp(t *testing.T) {
+	view := logView{undated: 10}
+	for applied, want := range map[paxosgroup.Slot]bool{9: false, 10: true, 11: true} {
+		if got := view.caughtUp(applied, time.Second); got != want {
+			t.Errorf("the log had 10 slots at the start, and %d are applied: caught up is %v", applied, got)
 		}
 	}
 }

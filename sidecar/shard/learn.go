@@ -24,6 +24,7 @@ type logView struct {
 	sending     sending
 	skipped     paxosgroup.Slot // of the last skippedMark
 	chosenAt    slotTimes       // when slots were chosen here, to express lag as a time
+	undated     paxosgroup.Slot // up to here, chosenAt only knows when the slots were read from the log
 
 	openedAt map[string]time.Time // see Set.Opened
 
@@ -111,6 +112,7 @@ type foreignTerm struct {
 func (s *Shard) Learn(ctx context.Context) error {
 	s.mu.Lock()
 	reader := shardlog.NewReader(s.group, s.view.learned+1)
+	s.view.undated = s.group.Status().Chosen
 	s.mu.Unlock()
 	for {
 		batch, err := reader.Next(ctx, shardlog.SmallReadBytes)

@@ -84,6 +84,9 @@ func (r *replayer) batch(ctx context.Context) error {
 	if batch.err != nil {
 		return fmt.Errorf("replay: read slot %d: %w", r.next, batch.err)
 	}
+	r.mu.Lock()
+	r.shard.role.catchUp.Begin(begun, uint64(len(batch.steps)))
+	r.mu.Unlock()
 	// Pieces are no backlog. The server must decode them as they are applied, or a promotion would wait for that.
 	if until := r.pacer.Begin(begun, batch.bytes-batch.pieceBytes); !until.IsZero() {
 		r.postponeCapture(until)

@@ -72,7 +72,7 @@ func (s *Shard) quorumRoom() int64 {
 	var silent []int64
 	for _, r := range s.others.Latest(admin.RegionStatus{}, members).Regions {
 		switch {
-		case r.Kind != config.KindVoter && r.Kind != config.KindWitness:
+		case !config.Votes(r.Kind):
 		case r.Reachable || time.Since(r.SilentSince) < countsWhileSilent:
 			rooms = append(rooms, r.LogRoom)
 		default:

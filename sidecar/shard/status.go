@@ -52,9 +52,11 @@ func (s *Shard) Assess() (admin.RegionStatus, *health.Report) {
 	r.Lag = s.ownLag(r.StandsStill, time.Now())
 	r.Drained = s.cfg.Record().Drained(s.cfg.Region)
 	r.LagSlots = uint64(st.Chosen - min(st.Chosen, s.role.applied))
-	r.CaughtUp = caughtUp(r.Lag) && s.readable()
+	r.CaughtUp = s.view.caughtUp(s.role.applied, s.dataAge(time.Now())) && s.readable()
 	if s.onlyLog() { // there is nothing to apply
 		r.Applied, r.Lag, r.LagSlots, r.CaughtUp = 0, 0, 0, st.Leader != 0
+	} else if s.IsMain() { // which answers for the whole region
+		r.CaughtUp = r.CaughtUp && s.set.othersCaughtUp(time.Now())
 	}
 	switch st.Role {
 	case paxosgroup.Leader:

@@ -246,7 +246,8 @@ func (s *stalls) awaitHealth(ctx context.Context, region, says string) error {
 	return s.eventually(ctx, *within, func(context.Context) error {
 		r := s.Region(region)
 		// After a while the sidecar gives up its sessions with such a server, and HEALTH says that it cannot connect.
-		disconnected := says == saysNoLogin && strings.HasPrefix(r.State, "stopped") && strings.Contains(r.Health, "connect to PostgreSQL")
+		disconnected := says == saysNoLogin && strings.HasPrefix(r.State, "stopped") &&
+			(strings.Contains(r.Health, "does not answer a login") || strings.Contains(r.Health, "connect to PostgreSQL"))
 		if r.Healthy || !disconnected && !strings.Contains(r.Health, says) {
 			return fmt.Errorf("the HEALTH of %s does not say %q", region, says)
 		}

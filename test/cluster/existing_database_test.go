@@ -23,7 +23,7 @@ import (
 // refused, with the reason.
 func Test_existing_database(t *testing.T) {
 	postgrestest.SkipIfShort(t)
-	// It runs beside no other cluster, because seeding a thousand tables in two regions takes all processors.
+	// It is not parallel, and the queue gives it three shares, because seeding a thousand tables in two regions takes all processors.
 	t.Run("one region has it", func(t *testing.T) {
 		c := startOver(t, "r2")
 		awkward.WatchLogs(t, filepath.Join(c.Dir, "*", "postgres", "postgres.log"))

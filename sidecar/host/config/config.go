@@ -511,6 +511,9 @@ const (
 	KindGateway = "gateway"
 )
 
+// Votes reports whether a region of this kind counts towards a majority.
+func Votes(kind string) bool { return kind == KindVoter || kind == KindWitness }
+
 // Values of peer_compression.
 const (
 	CompressionAuto = "auto"

@@ -1,7 +1,6 @@
 package examination
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
@@ -28,7 +27,7 @@ func Capacity(ctx context.Context, cfg *config.Config, db *pgserver.Server) *con
 	}
 	var err error
 	if c.ServerDisk, err = diskOfServer(ctx, db); err != nil {
-		c.Unknown = append(c.Unknown, "the free space of PostgreSQL is unknown: "+cmp.Or(outage.ServerDown(cfg.Region, false, err), err.Error()))
+		c.Unknown = append(c.Unknown, "the free space of PostgreSQL is unknown: "+outage.Plain(outage.Server(cfg.Region, err)))
 	}
 	return c
 }

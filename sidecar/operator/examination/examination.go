@@ -22,6 +22,7 @@ import (
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/diagnosis"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
+	"quorate/sidecar/status/health"
 	"quorate/sidecar/status/outage"
 	"quorate/sidecar/status/site"
 )
@@ -93,7 +94,10 @@ func Examine(ctx context.Context, s Subject, within time.Duration) *diagnosispb.
 // whether the examination has reached PostgreSQL.
 func (e *examination) addHealth(problem *diagnosispb.Finding, connected bool) {
 	serverDown := problem.Fix == outage.StartServer
-	unconnected := !connected && (serverDown || strings.Contains(problem.Problem, "connect to PostgreSQL"))
+	unconnected := !connected && (serverDown || strings.Contains(problem.Problem, "connect to PostgreSQL") || strings.HasPrefix(problem.Problem, outage.ServerSilent))
+	if !connected && health.WaitsToStart(problem.Problem) {
+		return // The region waits for the same server, and the fix would need a session with it.
+	}
 	for _, f := range e.Findings {
 		repeats := strings.Contains(problem.Problem, f.Problem) || unconnected && f.Check == "postgres"
 		if repeats && (f.Code == "" || f.Code == problem.Code) {

@@ -78,6 +78,21 @@ func TestServerThatIsDownIsOneFinding(t *testing.T) {
 	}
 }
 
+func TestFrozenServerIsOneFinding(t *testing.T) {
+	const login = "PostgreSQL in r1 does not answer a login in time"
+	starting := &diagnosispb.Finding{Check: "health", Code: "waiting", Problem: "this region is starting, and has waited 18s for its sessions with the first database"}
+	e := &examination{&diagnosispb.Report{Region: "r1"}}
+	e.add("error", "postgres", login, "top")
+	e.addHealth(&diagnosispb.Finding{Check: "health", Code: "out_of_service", Problem: outage.ServerSilent + ": watch the server: no sign of life"}, false)
+	e.addHealth(starting, false)
+	if len(e.Findings) != 1 || e.Findings[0].GetProblem() != login || e.Findings[0].GetCode() != "out_of_service" {
+		t.Errorf("got %v", e.Findings)
+	}
+	if e.addHealth(starting, true); len(e.Findings) != 2 {
+		t.Errorf("beside a server that answers, the wait of the start is not told: %v", e.Findings)
+	}
+}
+
 func TestArchivingFails(t *testing.T) {
 	conn := postgrestest.Connect(t, postgrestest.Start(t, map[string]string{"archive_mode": "on"}), "postgres")
 	finds := func(want int) {
@@ -131,7 +146,7 @@ func TestExamineBusyServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for well, want := range map[bool]string{true: "warning PostgreSQL is busy", false: "error connect to PostgreSQL"} {
+	for well, want := range map[bool]string{true: "warning PostgreSQL is busy", false: "error PostgreSQL in r1 does not answer a login"} {
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		e := &examination{&diagnosispb.Report{Region: "r1"}}
 		e.server(ctx, db, e.serverChecks(db, ""), time.Second, well)

@@ -68,7 +68,7 @@ func (e *examination) server(ctx context.Context, db *pgserver.Server, checks []
 		e.leaveOut(checks, within)
 		return true
 	case err != nil:
-		e.add(diagnosis.SeverityError, "postgres", cmp.Or(outage.ServerDown(e.Region, false, err), err.Error()), reconnection(err))
+		e.add(diagnosis.SeverityError, "postgres", outage.Server(e.Region, err), reconnection(err))
 		return false
 	}
 	defer pgsession.Close(conn)

@@ -88,7 +88,7 @@ func WhileAlive(ctx context.Context, silent, most time.Duration, alive func() bo
 				left = looks
 			}
 		}
-		cancel(fmt.Errorf("no sign of life for %s", silent))
+		cancel(fmt.Errorf("no sign of life for %s or longer", silent))
 	}()
 	return ctx, func() { cancel(nil) }
 }

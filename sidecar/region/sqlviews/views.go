@@ -261,7 +261,7 @@ func (p *Publisher) shows(s *shard.Shard, status admin.ClusterStatus) catalog.St
 func roomOfQuorum(status admin.ClusterStatus) int64 {
 	var rooms []int64
 	for _, r := range status.Regions {
-		if r.Kind == config.KindVoter || r.Kind == config.KindWitness {
+		if config.Votes(r.Kind) {
 			rooms = append(rooms, r.LogRoom)
 		}
 	}

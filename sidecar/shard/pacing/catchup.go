@@ -16,17 +16,22 @@ const (
 // many times the age of the oldest one. The zero value has no estimate.
 type CatchUp struct {
 	last, before time.Duration // for each entry of the last two batches; 0: that batch was not slow
-	ended        time.Time     // when the last one did
+	begun        time.Time     // of the present batch
+	running      uint64        // its entries; 0: not known
 	interrupted  bool
 }
 
+// Begin records a batch that begins now. Without it, a batch is taken to begin when the last one ends.
+func (c *CatchUp) Begin(now time.Time, entries uint64) { c.running, c.begun = entries, now }
+
 // Applied records a batch that has ended now.
 func (c *CatchUp) Applied(now time.Time, entries uint64, took time.Duration) {
+	c.running = 0
 	switch {
 	case c.interrupted || took < slowBatch:
 		*c = CatchUp{}
 	case entries >= slowBatchEntries:
-		c.last, c.before, c.ended = took/time.Duration(entries), c.last, now
+		c.last, c.before, c.begun = took/time.Duration(entries), c.last, now
 	}
 }
 
@@ -35,10 +40,11 @@ func (c *CatchUp) Interrupt() { *c = CatchUp{interrupted: true} }
 
 // Lag returns how far replay is behind: the time that the waiting entries need, and at least the age of the oldest.
 // One slow batch may have had one slow transaction. So it counts only when the next one is slow too, and the cheaper of the two decides.
+// While the next one runs, it counts with the time that it has taken so far.
 func (c *CatchUp) Lag(now time.Time, waiting uint64, age time.Duration) time.Duration {
 	each := min(c.last, c.before)
-	if c.before == 0 && now.Sub(c.ended) >= slowBatch {
-		each = c.last
+	if since := now.Sub(c.begun); c.before == 0 && since >= slowBatch {
+		each = min(c.last, since/time.Duration(max(c.running, 1)))
 	}
 	if age < slowBatch { // replay has caught up since those batches
 		return age

@@ -47,6 +47,19 @@ func TestCatchUp(t *testing.T) {
 	}
 }
 
+// A few entries behind a schema change are slow. That says little about the hundred that a link delivers next.
+func TestARunningBatchCountsWithItsSize(t *testing.T) {
+	const waiting, age = 100, time.Second
+	var c CatchUp
+	c.Applied(start, 5, time.Second)
+	for running, want := range map[uint64]time.Duration{waiting: age, 10: 10 * time.Second, 2: 20 * time.Second} {
+		c.Begin(start.Add(time.Minute), running)
+		if got := c.Lag(start.Add(time.Minute+time.Second), waiting, age); got != want {
+			t.Errorf("a second into a batch of %d entries the lag is %v, want %v", running, got, want)
+		}
+	}
+}
+
 // burst simulates a minute in which clients commit a number of entries each second, and replay needs cost for each. It
 // returns the most work that replay ever had left, and whether commits were delayed.
 func burst(clients, perSecond int, cost, limit time.Duration) (most time.Duration, delayed bool) {

@@ -36,9 +36,9 @@ func withDatabase(dsn, database string) string {
 // connect opens a session that the settings of a restored database do not affect, and whose
 // commands Quorate's event triggers let pass.
 func connect(ctx context.Context, dsn, database string) (*pgx.Conn, error) {
-	cfg, err := pgx.ParseConfig(withDatabase(dsn, database))
+	cfg, err := pgsession.ParseForCommand(withDatabase(dsn, database))
 	if err != nil {
-		return nil, pgsession.RedactDSNError(err)
+		return nil, err
 	}
 	cfg.DefaultQueryExecMode = pgx.QueryExecModeExec
 	conn, err := pgsession.Connect(ctx, cfg, pgsession.Options{Name: applicationName, Settings: map[string]string{"quorate.bookkeeping": "on"}})

@@ -103,7 +103,7 @@ type RegionStatus struct {
 	Applied     paxosgroup.Slot        `json:"applied"`
 	LagSlots    uint64                 `json:"lag_slots"` // counted from the highest slot known to be chosen in any region
 	Lag         time.Duration          `json:"-"`
-	CaughtUp    bool                   `json:"caught_up"` // its database is open, and Lag is at most CaughtUpWithin
+	CaughtUp    bool                   `json:"caught_up"` // its database is open, and lacks no commit older than CaughtUpWithin
 	Healthy     bool                   `json:"healthy"`
 	Health      string                 `json:"health"`       // "ok", or what is wrong and how to fix it
 	Problems    health.Kinds           `json:"health_codes"` // the kinds of what Health tells
@@ -133,7 +133,7 @@ type RegionStatus struct {
 	Databases   []string               `json:"-"`                      // that it replicates, the first one first
 }
 
-// CaughtUpWithin is the lag up to which a region counts as caught up, and answers /readyz with 200.
+// CaughtUpWithin is how old the data of a region may be that counts as caught up, and answers /readyz with 200.
 const CaughtUpWithin = 5 * time.Second
 
 // RegionJSON is a RegionStatus as operators read it: with ballot and incarnation as the
@@ -202,6 +202,8 @@ func (r RegionStatus) Obstacle() string {
 		return "does not answer"
 	case r.Problems.Has(health.StaleIndexes) && r.Role != RoleLeader: // a former leader stays starting for that reason
 		return "has indexes that rest on a changed collation"
+	case r.State == StateStopped: // which is the database's state, whereas the sidecar runs
+		return "cannot use its database"
 	case r.State != StateFollowing && r.State != StatePromoting && r.State != StateLeading && r.State != StateDemoting:
 		return "is " + r.State
 	case r.Liveness.Stalled():

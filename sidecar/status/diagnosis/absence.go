@@ -2,6 +2,7 @@ package diagnosis
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,6 +19,21 @@ const CheckNetwork = string(fixes.CheckNetwork)
 // another one does not reach it either. A region that is starting, or has left the cluster, knows no leader for that reason.
 func SaysCutOff(own admin.RegionStatus) bool {
 	return own.Reachable && own.Problems.Has(health.NoLeader) && own.State != admin.StateStarting && own.Standing == ""
+}
+
+// MarkCutOff finds the regions that are cut off while no region leads. v has what each region says of itself, and views
+// what each says of all. Such a region reaches no quorum, and misses a region that runs.
+func MarkCutOff(v *admin.ClusterStatus, views []admin.ClusterStatus) {
+	runs := func(name string) bool {
+		return slices.ContainsFunc(v.Regions, func(r admin.RegionStatus) bool { return r.Name == name && r.Reachable })
+	}
+	for _, view := range views {
+		reached := where(view, func(r admin.RegionStatus) bool { return r.Reachable && votes(r) })
+		missed := where(view, func(r admin.RegionStatus) bool { return !r.Reachable && runs(r.Name) })
+		if i := slices.IndexFunc(v.Regions, func(r admin.RegionStatus) bool { return r.Name == view.Region }); i >= 0 {
+			v.Regions[i].CutOff = SaysCutOff(v.Regions[i]) && len(missed) > 0 && len(reached) < max(v.Phase1, v.Phase2)
+		}
+	}
 }
 
 // absent reports whether the other regions miss a region that should take part.

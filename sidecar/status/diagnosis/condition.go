@@ -25,7 +25,10 @@ const (
 	ConditionAttention     = "attention"
 )
 
-const showFindings = "paxosctl doctor"
+const (
+	showFindings    = "paxosctl doctor"
+	stepsInFindings = ". " + showFindings + " has the first step for each"
+)
 
 // ConditionOf says what state a cluster is in, and which command comes next. paxosctl status, paxosctl doctor and
 // the console all show it. Of several states the most serious counts.
@@ -99,8 +102,7 @@ func withoutLeader(v admin.ClusterStatus) admin.Condition {
 		return admin.Condition{Code: code, Severity: SeverityError, Summary: fmt.Sprintf(format, args...), Next: next}
 	}
 	uninstall := fixes.Uninstall.Text()
-	voting := func(r admin.RegionStatus) bool { return r.Kind == config.KindVoter || r.Kind == config.KindWitness }
-	up, needed := where(v, func(r admin.RegionStatus) bool { return r.Reachable && voting(r) && r.Standing == "" }), max(v.Phase1, v.Phase2)
+	up, needed := where(v, func(r admin.RegionStatus) bool { return r.Reachable && !r.CutOff && votes(r) && r.Standing == "" }), max(v.Phase1, v.Phase2)
 	if v.Voters > 0 && len(up) >= needed {
 		if len(where(v, admin.RegionStatus.CouldLead)) == 0 {
 			if slices.ContainsFunc(up, func(r admin.RegionStatus) bool { return r.Problems.Has(health.NoSoundDatabase) }) {
@@ -134,7 +136,7 @@ func withoutLeader(v admin.ClusterStatus) admin.Condition {
 		return failure(ConditionStarting, health.ShowLog, "no region that answers takes part in a cluster yet")
 	}
 	down := where(v, func(r admin.RegionStatus) bool {
-		return !r.Reachable && (voting(r) || r.Kind == "" && r.Standing == "")
+		return (!r.Reachable || r.CutOff) && (votes(r) || r.Kind == "" && r.Standing == "")
 	})
 	if len(down) == 0 { // they answer, and are starting
 		return failure(ConditionStarting, showFindings, "too few regions take part in the cluster yet, so that writes wait")
@@ -143,7 +145,7 @@ func withoutLeader(v admin.ClusterStatus) admin.Condition {
 	if answering := where(v, func(r admin.RegionStatus) bool { return r.Reachable }); len(answering) == 1 && answering[0].Name == v.Region {
 		summary += v.Region + " reaches no other region and may be cut off itself, so ask the others too. "
 	}
-	summary += "Bring them back if you can: then no commit is lost. paxosctl doctor has the first step for each"
+	summary += "Bring them back if you can: then no commit is lost" + stepsInFindings
 	if slices.ContainsFunc(down, func(r admin.RegionStatus) bool { return r.CutOff }) { // a recovery must not leave out a region that runs
 		return failure(ConditionMajorityLost, showFindings, "%s", summary)
 	}
@@ -160,6 +162,8 @@ func NoSuccessor(v admin.ClusterStatus, leader string) string {
 	}
 	return fmt.Sprintf("no other region could lead if %s failed now: %s", leader, obstacles(others))
 }
+
+func votes(r admin.RegionStatus) bool { return config.Votes(r.Kind) }
 
 func hasVotingDatabase(r admin.RegionStatus) bool { return r.Kind == config.KindVoter }
 

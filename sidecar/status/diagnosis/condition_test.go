@@ -50,7 +50,7 @@ func TestCondition(t *testing.T) {
 		{func(r regions) { r[2].Reachable, r[2].Standing, r[2].Health = false, admin.StandingJoining, "43 %" }, ConditionJoining, "r3 is joining: 43 %", "paxosctl status --watch", 0},
 		{func(r regions) { r[2].Reachable, r[2].Standing = false, admin.StandingInvited }, ConditionJoining, "r3 is invited", "quorate join", 0},
 		{func(r regions) { r[1].Unfit, r[2].State = "behind", admin.StateSeeding }, ConditionNoSuccessor, "r2 is far behind in transaction ids, r3 is seeding", "paxosctl doctor", 0},
-		{func(r regions) { r[1].State, r[2].State = admin.StateStopped, admin.StateRepairing }, ConditionNoSuccessor, "r2 is stopped, r3 is repairing", "paxosctl doctor", 0},
+		{func(r regions) { r[1].State, r[2].State = admin.StateStopped, admin.StateRepairing }, ConditionNoSuccessor, "r2 cannot use its database, r3 is repairing", "paxosctl doctor", 0},
 		{func(r regions) { r[1].State, r[2].State = admin.StateStarting, admin.StateDemoting }, ConditionNoSuccessor, "r3 is finding out whether it needs a repair", "paxosctl doctor", 0},
 		{func(r regions) { r[0].State, r[2].State = admin.StateDemoting, admin.StateDemoting }, ConditionOK, "healthy", "", 1},
 		{func(r regions) { r[1].Healthy, r[2].Reachable = false, false }, ConditionNoSuccessor, "r2 has a fault, which its HEALTH names, r3 does not answer", "paxosctl doctor", 0},
@@ -84,7 +84,7 @@ func TestCondition(t *testing.T) {
 		if got.Code != tc.code || !strings.Contains(got.Summary, tc.summary) || !strings.HasPrefix(got.Next, tc.next) || quorum.Spare() != tc.spare {
 			t.Errorf("got %+v and %d to spare, want %s: %q, %q and %d", got, quorum.Spare(), tc.code, tc.summary, tc.next, tc.spare)
 		}
-		if found := Findings(nil, quorum); got.Severity == SeverityError && (len(found) != 1 || found[0].Problem != got.Summary || found[0].Fix != strings.Replace(got.Next, showFindings, health.ShowLog, 1)) {
+		if found := Findings(nil, quorum); got.Severity == SeverityError && (len(found) != 1 || found[0].Problem != strings.TrimSuffix(got.Summary, stepsInFindings) || found[0].Fix != strings.Replace(got.Next, showFindings, health.ShowLog, 1)) {
 			t.Errorf("%s: doctor finds %v", tc.code, found)
 		}
 	}
@@ -143,5 +143,41 @@ func TestNoteThatNeedsNoActionIsNoFinding(t *testing.T) {
 	found := Findings([]*diagnosispb.Report{report}, QuorumOf(three(func(regions) {}), nil))
 	if len(found) != 2 || found[0].GetCode() != string(health.Drained) || found[1].GetCheck() != "disk" {
 		t.Errorf("got %v", found)
+	}
+}
+
+// Paxosctl may reach a majority of regions that do not reach each other.
+func TestCutOffWithoutALeader(t *testing.T) {
+	for _, tc := range []struct {
+		name          string
+		reach         map[string]string // of each region that runs
+		code, summary string
+	}{
+		{"an election", map[string]string{"r2": "r2 r3", "r3": "r2 r3"}, ConditionElecting, "a majority answers"},
+		{"an election beside a cut", map[string]string{"r1": "r1", "r2": "r2 r3", "r3": "r2 r3"}, ConditionElecting, "a majority answers"},
+		{"a cut between the survivors", map[string]string{"r2": "r2", "r3": "r3"}, ConditionMajorityLost, "2 of 3 voting regions are cut off (r2, r3)"},
+		{"one survivor", map[string]string{"r3": "r3"}, ConditionMajorityLost, "wait: 2 of 3 voting regions do not answer (r1, r2)"},
+	} {
+		v := three(func(all regions) {
+			for i := range all {
+				r := &all[i]
+				r.Role, r.State, r.Leader, r.LeaseLeft, r.Problems = admin.RoleFollower, admin.StateFollowing, "", 0, health.Kinds{health.NoLeader}
+				r.Reachable = tc.reach[r.Name] != ""
+			}
+		})
+		var views []admin.ClusterStatus
+		for region, reached := range tc.reach {
+			view := three(func(all regions) {
+				for i := range all {
+					all[i].Reachable = strings.Contains(reached, all[i].Name)
+				}
+			})
+			view.Region = region
+			views = append(views, view)
+		}
+		MarkCutOff(&v, views)
+		if got := ConditionOf(v); got.Code != tc.code || !strings.Contains(got.Summary, tc.summary) {
+			t.Errorf("%s: %+v", tc.name, got)
+		}
 	}
 }

@@ -31,7 +31,7 @@ func QuorumOf(v admin.ClusterStatus, reports []*diagnosispb.Report) Quorum {
 		silent := slices.ContainsFunc(reports, func(p *diagnosispb.Report) bool { return p.GetRegion() == r.Name && p.GetSilent() })
 		stores := r.Liveness != liveness.LogStalled && !r.Problems.Has(health.LogDiskFull)
 		takesPart := r.Reachable && !silent && stores && v.Leader != "" && r.Leader == v.Leader
-		if takesPart && (r.Kind == config.KindVoter || r.Kind == config.KindWitness) {
+		if takesPart && votes(r) {
 			q.Voting++
 		}
 		if r.Kind == config.KindVoter || r.Kind == "" && r.Standing == "" {
@@ -61,7 +61,7 @@ func (q Quorum) Findings() []*diagnosispb.Finding {
 		if c.Next == showFindings { // these are the findings
 			c.Next = health.ShowLog
 		}
-		return []*diagnosispb.Finding{{Severity: c.Severity, Check: "quorum", Problem: c.Summary, Fix: c.Next}}
+		return []*diagnosispb.Finding{{Severity: c.Severity, Check: "quorum", Problem: strings.TrimSuffix(c.Summary, stepsInFindings), Fix: c.Next}}
 	}
 	now, whole := q.Spare(), q.spare(q.Voters, q.Databases)
 	if q.Voters == 0 || now >= whole {

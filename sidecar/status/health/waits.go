@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -170,8 +171,13 @@ func (b *Board) reportWaits(now time.Time, r *Report) {
 		}
 	}
 	if w := oldest; w != nil {
-		r.Add(Waiting, Of(fmt.Sprintf("this region %s, and has waited %v for %s", w.procedure, now.Sub(w.since).Round(time.Second), w.what), showWaits))
+		r.Add(Waiting, Of(fmt.Sprintf("%s %v for %s", w.procedure.hasWaited(), now.Sub(w.since).Round(time.Second), w.what), showWaits))
 	}
 }
+
+func (p Procedure) hasWaited() string { return "this region " + string(p) + ", and has waited" }
+
+// WaitsToStart reports whether the text of a problem tells of a wait during the region's start.
+func WaitsToStart(text string) bool { return strings.HasPrefix(text, Start.hasWaited()) }
 
 const showWaits = `psql -d postgres -c 'SELECT pid, application_name, state, wait_event, pg_blocking_pids(pid) FROM pg_stat_activity'`

@@ -42,3 +42,23 @@ func TestServerDown(t *testing.T) {
 		}
 	}
 }
+
+func TestServerThatRuns(t *testing.T) {
+	for want, failure := range map[string]error{
+		"PostgreSQL in r1 does not answer a login in time":                            context.DeadlineExceeded,
+		"PostgreSQL in r1 accepts no connections: the database system is starting up": &pgconn.PgError{Code: "57P03", Message: "the database system is starting up"},
+	} {
+		cfg, err := pgconn.ParseConfig("host=127.0.0.1 port=5432 sslmode=disable")
+		if err != nil {
+			t.Fatal(err)
+		}
+		cfg.DialFunc = func(context.Context, string, string) (net.Conn, error) { return nil, failure }
+		_, err = pgconn.ConnectConfig(t.Context(), cfg)
+		if got := Server("r1", err); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+		if got := Server("r1", failure); got != failure.Error() {
+			t.Errorf("an error of an open session has become %q", got)
+		}
+	}
+}

@@ -3,7 +3,7 @@
 //
 //	GET /status   this region, as JSON
 //	GET /healthz  200 while the process runs and can report its state
-//	GET /readyz   200 while the region is healthy, lags by at most admin.CaughtUpWithin and is not drained, else 503
+//	GET /readyz   200 while the region is healthy, has data no older than admin.CaughtUpWithin and is not drained, else 503
 //	GET /gateway  200 while the member's gateway can take clients, else 503
 //	GET /leader   200 only where writes are taken, else 503
 //	GET /fresh    200 once every acknowledged commit is visible here, else 503

@@ -76,8 +76,14 @@ func newPages(cfg Config) http.Handler {
 			works = o.Leader != ""
 		}
 		text := fmt.Sprintf("%s, applied %d of %d chosen: %s", o.State, o.Applied, o.Chosen, o.Health)
-		if !works && o.Lag > admin.CaughtUpWithin { // HEALTH names only a longer lag
+		switch {
+		case works || o.CaughtUp:
+		case o.Lag > admin.CaughtUpWithin: // HEALTH names only a longer lag
 			text += fmt.Sprintf("; not ready, because LAG is more than %v", admin.CaughtUpWithin)
+		case o.Healthy && o.Applied < o.Chosen:
+			text += "; not ready, because it is catching up"
+		case o.Healthy && o.State != admin.StateGateway:
+			text += "; not ready, because its database is closed or behind in a shard: see paxosctl status --shard NAME"
 		}
 		answer(w, works && !o.Drained, text)
 	})
