@@ -344,8 +344,11 @@ func statusOf(r *sidecarpb.RegionReply) admin.RegionStatus {
 	}
 }
 
-// caughtUp derives RegionStatus.CaughtUp, which is not sent, from another region's answer.
+// caughtUp returns RegionStatus.CaughtUp of another region. For one that runs the last release, it goes by main's lag.
 func caughtUp(r *sidecarpb.RegionReply) bool {
+	if r.CaughtUp != nil {
+		return *r.CaughtUp
+	}
 	inService := r.State == admin.StateFollowing || r.State == admin.StateLeading
 	return r.Applied >= r.Chosen || inService && time.Duration(r.LagNs) <= admin.CaughtUpWithin
 }
@@ -369,6 +372,6 @@ func ReplyOf(s admin.RegionStatus, lease time.Duration) *sidecarpb.RegionReply {
 		LogLevel: uint32(s.LogLevel), LogLevelMax: uint32(s.LogLevelMax), LogBytes: s.LogBytes, VoidEntries: s.Void,
 		Unapplied: s.Unapplied, Decoding: s.Decoding, Unfit: s.Unfit, StandsStill: s.StandsStill, IndexBuilds: builds, LogHolds: holds,
 		EqualAtNs: s.Comparison.EqualAtNanoseconds(), RegionsDiffer: s.Comparison.Differ, Comparison: s.Comparison.Note, Liveness: string(s.Liveness), LogRoom: s.LogRoom,
-		Databases: s.Databases,
+		Databases: s.Databases, CaughtUp: &s.CaughtUp,
 	}
 }

@@ -87,9 +87,23 @@ func (v *logView) caughtUp(applied paxosgroup.Slot, age time.Duration) bool {
 	return applied >= v.undated && age <= admin.CaughtUpWithin
 }
 
+// missedAge returns how old the commits may be that the database lacks since the region was out of touch. The caller holds mu.
+func (s *Shard) missedAge() time.Duration {
+	return s.contact.MissedAge(min(s.role.applied, s.view.learned))
+}
+
+// caughtUp reports whether the database is good for reads, as far as the shard's own log is concerned. The caller holds mu.
+func (s *Shard) caughtUp(now time.Time) bool {
+	age := s.missedAge()
+	if s.group != nil { // A new shard does not take part in its group at once.
+		age = max(age, s.dataAge(now))
+	}
+	return s.view.caughtUp(s.role.applied, age)
+}
+
 // othersCaughtUp reports whether the database is good for reads in every shard beside main that has a log of its own. The caller holds mu.
 func (set *Set) othersCaughtUp(now time.Time) bool {
-	return !slices.ContainsFunc(set.running[1:], func(s *Shard) bool { return s.Apart() && !s.view.caughtUp(s.role.applied, s.dataAge(now)) })
+	return !slices.ContainsFunc(set.known[1:], func(s *Shard) bool { return s.Apart() && !s.caughtUp(now) })
 }
 
 // electionWithin is how long a region can be without a leader during an ordinary election.

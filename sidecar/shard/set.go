@@ -20,6 +20,7 @@ import (
 	"quorate/sidecar/cluster/placement"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/shard/contact"
 	"quorate/sidecar/shard/monitor"
 	"quorate/sidecar/shard/pacing"
 	"quorate/sidecar/shard/seeding"
@@ -58,6 +59,7 @@ type Set struct {
 	others    *cluster.Regions
 	now       func() paxosgroup.Instant // the clock by which leases are counted
 	begun     time.Time                 // when this process began
+	contacts  *contact.Tracker
 	start     Starter
 
 	main      *Shard
@@ -143,7 +145,8 @@ func NewSet(c Config, shared Shared) *Set {
 		set.tracer.NameDatabases(set.database.DatabaseName)
 	}
 	set.main = newShard(set, c.Name, c.Group)
-	set.main.space.disk = c.Disk
+	set.contacts = contact.NewTracker(set.now)
+	set.main.space.disk, set.main.contact = c.Disk, set.contacts.Add(contact.Unknown)
 	first := []*Shard{set.main}
 	set.known, set.running = first[:1:1], first[:1:1]
 	set.forEngine.Store(&first)
@@ -178,11 +181,14 @@ func (set *Set) Run(ctx context.Context, member *cluster.Member) error {
 		if witness {
 			return s.witness(ctx)
 		}
+		g.Go(func() error { return s.contact.Follow(ctx, s.group) })
 		return s.transfers.handOverWhileDiskFull(ctx)
 	})
 	if witness {
 		g.Go(func() error { return set.learnPlacements(ctx) })
 		g.Go(func() error { return set.learnAdmissions(ctx) })
+	} else {
+		g.Go(func() error { return set.contacts.WatchPauses(ctx) })
 	}
 	return g.Wait()
 }
@@ -329,6 +335,7 @@ func (set *Set) learnPlacement(slot paxosgroup.Slot, p *entry.Placement) {
 func (set *Set) include(record cluster.ShardRecord) *Shard {
 	s := newShard(set, record.Name, paxosgroup.GroupID(record.Number))
 	s.placed = record
+	s.contact = set.contacts.Add(set.main.missedAge()) // A new shard has no commit that is older than the entry that tells of it.
 	set.known = append(set.known, s)
 	return s
 }

@@ -10,6 +10,7 @@ import (
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/cluster/ledger"
 	"quorate/sidecar/host/config"
+	"quorate/sidecar/shard/contact"
 	"quorate/sidecar/shard/monitor"
 	"quorate/sidecar/status/admin"
 	"quorate/tracing/recent"
@@ -28,6 +29,7 @@ type Shard struct {
 	groupID paxosgroup.GroupID
 	group   *runner.Group
 	others  *cluster.Regions // as they are in this shard
+	contact *contact.Log
 
 	space     Space
 	transfers Transfers

@@ -52,7 +52,7 @@ func (s *Shard) Assess() (admin.RegionStatus, *health.Report) {
 	r.Lag = s.ownLag(r.StandsStill, time.Now())
 	r.Drained = s.cfg.Record().Drained(s.cfg.Region)
 	r.LagSlots = uint64(st.Chosen - min(st.Chosen, s.role.applied))
-	r.CaughtUp = s.view.caughtUp(s.role.applied, s.dataAge(time.Now())) && s.readable()
+	r.CaughtUp = s.caughtUp(time.Now()) && s.readable()
 	if s.onlyLog() { // there is nothing to apply
 		r.Applied, r.Lag, r.LagSlots, r.CaughtUp = 0, 0, 0, st.Leader != 0
 	} else if s.IsMain() { // which answers for the whole region

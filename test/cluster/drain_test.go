@@ -176,11 +176,17 @@ func (c *Cluster) viaGateway(region string) (conn *pgx.Conn) {
 // awaitReady fails the test unless a region's /readyz soon has a status.
 func (c *Cluster) awaitReady(region string, want int) {
 	c.t.Helper()
+	c.Eventually(time.Minute, fmt.Sprint("/readyz of ", region, " says ", want), c.readiness(region, want))
+}
+
+// readiness returns a probe that fails unless a region's /readyz has a status.
+func (c *Cluster) readiness(region string, want int) func(context.Context) error {
+	c.t.Helper()
 	r, err := c.desc.Region(region)
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.Eventually(time.Minute, fmt.Sprint("/readyz of ", region, " says ", want), func(ctx context.Context) error {
+	return func(ctx context.Context) error {
 		request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+r.Address("probes")+"/readyz", nil)
 		if err != nil {
 			return err
@@ -193,7 +199,7 @@ func (c *Cluster) awaitReady(region string, want int) {
 			return errors.New(response.Status)
 		}
 		return nil
-	})
+	}
 }
 
 // leaseLeft returns what paxosctl status says of the lease of main's leader; 0 if there is none.

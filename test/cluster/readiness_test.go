@@ -1,39 +1,66 @@
 package cluster
 
 import (
-	"fmt"
+	"context"
 	"net/http"
 	"testing"
 	"time"
 
 	"quorate/deploy/sandbox"
 	"quorate/sidecar/status/admin"
+	"quorate/test/eventually"
 )
 
-// A sidecar goes on voting while its PostgreSQL is down. When it is restarted, it finds a backlog in its own log, and must not
-// take that to be new.
+// A region that comes back learns of old commits, and must not take them to be new. Replay is slow here, so that a probe
+// which passes too early is seen to.
 func TestNotReadyBeforeAnOldBacklogIsReplayed(t *testing.T) {
 	c := Start(t, Options{Regions: 3})
 	leader := c.Leader()
 	follower := c.other(leader)
 	c.Exec(leader, "CREATE FUNCTION slowly(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.3); RETURN n; END'",
-		"CREATE TABLE t (n int PRIMARY KEY)", "CREATE INDEX ON t (slowly(n))")
+		"CREATE TABLE t (n serial PRIMARY KEY)", "CREATE INDEX ON t (slowly(n))")
 	c.AwaitEqual()
 
-	c.KillNow(follower, sandbox.Postgres)
-	c.awaitReady(follower, http.StatusServiceUnavailable)
-	const rows = 10
-	for n := range rows {
-		c.Exec(leader, fmt.Sprintf("INSERT INTO t VALUES (%d)", n))
-	}
-	time.Sleep(admin.CaughtUpWithin)
-	c.KillNow(follower, sandbox.Sidecar)
-	c.StartAgain(follower)
+	rows := 0
+	for _, absence := range []struct {
+		name       string
+		begin, end func(context.Context) error
+	}{
+		{
+			"a pause of the sidecar",
+			func(ctx context.Context) error { return c.Pause(ctx, follower, sandbox.Sidecar) },
+			func(ctx context.Context) error { return c.Resume(ctx, follower, sandbox.Sidecar) },
+		},
+		{
+			"a partition",
+			func(ctx context.Context) error { return c.Partition(ctx, follower) },
+			func(ctx context.Context) error { return c.Heal(ctx) },
+		},
+		{
+			"a restart, with the backlog in the sidecar's own log", // It goes on voting while its PostgreSQL is down.
+			func(ctx context.Context) error { return c.Kill(ctx, follower, sandbox.Postgres) },
+			func(ctx context.Context) error {
+				c.KillNow(follower, sandbox.Sidecar)
+				return c.StartRegion(ctx, follower)
+			},
+		},
+	} {
+		c.Do("begin "+absence.name, absence.begin)
+		for range 4 {
+			c.Exec(leader, "INSERT INTO t DEFAULT VALUES")
+			rows++
+		}
+		time.Sleep(admin.CaughtUpWithin)
+		c.Do("end "+absence.name, absence.end)
 
-	c.awaitReady(follower, http.StatusOK)
-	var replayed int
-	if err := c.Connect(follower).QueryRow(t.Context(), "SELECT count(*) FROM t").Scan(&replayed); err != nil || replayed != rows {
-		t.Errorf("%s is ready with %d of %d rows that are older than %v (%v)", follower, replayed, rows, admin.CaughtUpWithin, err)
+		often := eventually.Pause{Min: time.Millisecond, Max: time.Millisecond}
+		if err := eventually.Poll(t.Context(), time.Minute, often, c.readiness(follower, http.StatusOK)); err != nil {
+			t.Fatalf("%s does not get ready after %s: %v", follower, absence.name, err)
+		}
+		var replayed int
+		if err := c.Connect(follower).QueryRow(t.Context(), "SELECT count(*) FROM t").Scan(&replayed); err != nil || replayed != rows {
+			t.Errorf("after %s, %s is ready with %d of %d rows that are older than %v (%v)", absence.name, follower, replayed, rows, admin.CaughtUpWithin, err)
+		}
 	}
 }
 

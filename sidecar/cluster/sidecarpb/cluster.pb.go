@@ -831,6 +831,7 @@ type RegionReply struct {
 	LogBytes        uint64                 `protobuf:"varint,115,opt,name=log_bytes,json=logBytes,proto3" json:"log_bytes,omitempty"`          // the size of its log on disk
 	VoidEntries     uint64                 `protobuf:"varint,116,opt,name=void_entries,json=voidEntries,proto3" json:"void_entries,omitempty"` // the void entries that it has delivered since its start
 	LevelRaised     bool                   `protobuf:"varint,117,opt,name=level_raised,json=levelRaised,proto3" json:"level_raised,omitempty"` // its log_level may stem from the installation, and says nothing about the cluster before the upgrade
+	CaughtUp        *bool                  `protobuf:"varint,118,opt,name=caught_up,json=caughtUp,proto3,oneof" json:"caught_up,omitempty"`    // see admin.RegionStatus; the last release does not send it
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1148,6 +1149,13 @@ func (x *RegionReply) GetVoidEntries() uint64 {
 func (x *RegionReply) GetLevelRaised() bool {
 	if x != nil {
 		return x.LevelRaised
+	}
+	return false
+}
+
+func (x *RegionReply) GetCaughtUp() bool {
+	if x != nil && x.CaughtUp != nil {
+		return *x.CaughtUp
 	}
 	return false
 }
@@ -1695,7 +1703,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\x0ereplicas_below\x18\x02 \x01(\rR\rreplicasBelow\".\n" +
 	"\rRegionRequest\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\x89\n" +
+	"cluster_id\x18\x01 \x01(\x06R\tclusterId\"\xb9\n" +
 	"\n" +
 	"\vRegionReply\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x1d\n" +
@@ -1742,7 +1750,10 @@ const file_cluster_proto_rawDesc = "" +
 	"\tdatabases\x18d \x03(\tR\tdatabases\x12\x1b\n" +
 	"\tlog_bytes\x18s \x01(\x04R\blogBytes\x12!\n" +
 	"\fvoid_entries\x18t \x01(\x04R\vvoidEntries\x12!\n" +
-	"\flevel_raised\x18u \x01(\bR\vlevelRaised\"~\n" +
+	"\flevel_raised\x18u \x01(\bR\vlevelRaised\x12 \n" +
+	"\tcaught_up\x18v \x01(\bH\x00R\bcaughtUp\x88\x01\x01B\f\n" +
+	"\n" +
+	"_caught_up\"~\n" +
 	"\aLogHold\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -1864,6 +1875,7 @@ func file_cluster_proto_init() {
 	if File_cluster_proto != nil {
 		return
 	}
+	file_cluster_proto_msgTypes[10].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

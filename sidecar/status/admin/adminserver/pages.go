@@ -75,7 +75,7 @@ func newPages(cfg Config) http.Handler {
 		if o.State == admin.StateGateway { // its clients need nothing of it but the way to the leader
 			works = o.Leader != ""
 		}
-		text := fmt.Sprintf("%s, applied %d of %d chosen: %s", o.State, o.Applied, o.Chosen, o.Health)
+		text := fmt.Sprintf("%s, applied %d of %d chosen: %s", o.State, o.Applied, max(o.Chosen, o.Applied), o.Health) // Chosen is published a little late.
 		switch {
 		case works || o.CaughtUp:
 		case o.Lag > admin.CaughtUpWithin: // HEALTH names only a longer lag
@@ -83,7 +83,7 @@ func newPages(cfg Config) http.Handler {
 		case o.Healthy && o.Applied < o.Chosen:
 			text += "; not ready, because it is catching up"
 		case o.Healthy && o.State != admin.StateGateway:
-			text += "; not ready, because its database is closed or behind in a shard: see paxosctl status --shard NAME"
+			text += "; not ready, because its database is closed, or may be behind in a shard: see paxosctl status --shard NAME"
 		}
 		answer(w, works && !o.Drained, text)
 	})
