@@ -12,6 +12,7 @@ import (
 	"quorate/sidecar/operator/console/consolepb"
 	"quorate/sidecar/operator/diagnoser"
 	"quorate/sidecar/operator/examination"
+	"quorate/sidecar/region"
 	"quorate/sidecar/shard"
 	"quorate/sidecar/status/diagnosis"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
@@ -37,15 +38,21 @@ func (b *backend) capacity(ctx context.Context) *consolepb.CapacityReply {
 
 // examine examines this region, also before it has joined the cluster. within is the time after which ctx ends.
 func (b *backend) examine(ctx context.Context, within time.Duration) *diagnosispb.Report {
-	subject := examination.Subject{Config: b.cfg, Server: b.db, SessionChangers: listSessionChangers}
-	if s, note := b.running(); s != nil {
-		subject.Known = s.region.Examine(health.Of(s.feed.Weakness()), health.Of(s.archiver.Weakness()))
-	} else {
-		subject.Known.Silent, subject.AwaitsOthers = true, b.member != nil && b.member.AwaitsOthers()
-		subject.Known.Findings = []*diagnosispb.Finding{{Severity: diagnosis.SeverityError, Region: b.cfg.Region, Check: "health", Code: string(b.outside().Problems[0]),
-			Problem: cmp.Or(b.seeding.Problem(), b.seeding.String(), note), Fix: fixes.ShowLog.Text()}}
+	subject := examination.Subject{Config: b.cfg, Server: b.db, Known: b.known, SessionChangers: listSessionChangers}
+	if s, _ := b.running(); s == nil {
+		subject.AwaitsOthers = b.member != nil && b.member.AwaitsOthers()
 	}
 	return examination.Examine(ctx, subject, within)
+}
+
+// known returns what this region knows of its problems without asking its server.
+func (b *backend) known() region.Examined {
+	s, note := b.running()
+	if s != nil {
+		return s.region.Examine(health.Of(s.feed.Weakness()), health.Of(s.archiver.Weakness()))
+	}
+	return region.Examined{Silent: true, Findings: []*diagnosispb.Finding{{Severity: diagnosis.SeverityError, Region: b.cfg.Region, Check: "health",
+		Code: string(b.outside().Problems[0]), Problem: cmp.Or(b.seeding.Problem(), b.seeding.String(), note), Fix: fixes.ShowLog.Text()}}}
 }
 
 func listSessionChangers(ctx context.Context, conn *pgx.Conn) ([]string, error) {

@@ -17,7 +17,6 @@ import (
 	"quorate/deploy/sandbox"
 	"quorate/sidecar/operator/console"
 	"quorate/sidecar/status/admin"
-	"quorate/sidecar/status/diagnosis"
 )
 
 func consoleCommand(a *addressing) *cobra.Command {
@@ -76,7 +75,7 @@ func consoleProxy(cmd *cobra.Command, a *addressing, endpoints []endpoint, jaege
 		Credentials: endpoints[0].how,
 		Viewer:      console.Viewer{Jaeger: strings.TrimSuffix(jaeger, "/"), Sandbox: in != nil, Places: map[string]string{}},
 		Doctor: func(context.Context) ([]admin.FindingView, error) {
-			v, err := examine(cmd, a, false, diagnosis.ExamineWithin)
+			v, err := examine(cmd, a, false, console.ExamineWithin)
 			return v.Findings, err
 		},
 	}

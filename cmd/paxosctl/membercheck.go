@@ -51,7 +51,7 @@ this command before an upgrade.`,
 		if !first(answers) {
 			return unreachable(answers)
 		}
-		reports, err := reportsOf(cmd.Context(), endpoints, diagnosis.ExamineWithin)
+		reports, err := reportsOf(cmd.Context(), endpoints, diagnosis.GlanceWithin)
 		if err != nil {
 			return err
 		}

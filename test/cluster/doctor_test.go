@@ -68,16 +68,16 @@ func testDoctor(t *testing.T, c *Cluster) {
 	if _, err := holder.Exec(t.Context(), "BEGIN; LOCK pg_catalog.pg_stat_archiver"); err != nil {
 		t.Fatal(err)
 	}
-	if f := await(others[0] + " postgres")[0]; f.Severity != "warning" || !strings.Contains(f.Problem, "the archiving of WAL; ") || !strings.Contains(f.Fix, "--timeout 30s") {
+	if f := await(others[0] + " postgres")[0]; f.Severity != "warning" || !strings.Contains(f.Problem, "the archiving of WAL; ") || !strings.Contains(f.Fix, "--timeout 5m0s") {
 		t.Errorf("a check that waits for a lock: %+v", f)
 	}
 	var unlocking sync.WaitGroup
-	unlocking.Go(func() { // outlasts the usual limits of a region and of paxosctl
+	unlocking.Go(func() { // outlasts the usual wait for a lock
 		if _, err := holder.Exec(t.Context(), "SELECT pg_sleep(10); ROLLBACK"); err != nil {
 			t.Error(err)
 		}
 	})
-	out, _ := c.Paxosctl("doctor", "--timeout", "2m", "--addr", c.desc.Regions[slices.Index(c.Names, leader)].Address("admin"))
+	out, _ := c.Paxosctl("doctor", "--timeout", "5m", "--addr", c.desc.Regions[slices.Index(c.Names, leader)].Address("admin"))
 	if unlocking.Wait(); !strings.Contains(out, "3 of 3 regions examined") || strings.Contains(out, "not examined") {
 		t.Errorf("with --timeout: %s", out)
 	}

@@ -13,10 +13,13 @@ import (
 // findingsMaxAge is how long findings are shared. The page waits longer before it asks for newer ones.
 const findingsMaxAge = 2 * time.Second
 
+// ExamineWithin is how long a region may examine itself for the console. All reports must arrive before the page gives up, after 15 s.
+const ExamineWithin = 8 * time.Second
+
 func (c *Console) doctor(ctx context.Context) ([]admin.FindingView, error) {
-	ctx, cancel := context.WithTimeout(ctx, diagnosis.AllReportsWithin(diagnosis.ExamineWithin)+activityWithin)
+	ctx, cancel := context.WithTimeout(ctx, diagnosis.AllReportsWithin(ExamineWithin)+activityWithin)
 	defer cancel()
-	examined, err := c.cfg.Examine(ctx, &diagnosispb.ExamineRequest{All: true})
+	examined, err := c.cfg.Examine(ctx, &diagnosispb.ExamineRequest{All: true, WithinNs: int64(ExamineWithin)})
 	if err != nil {
 		return nil, err
 	}

@@ -39,18 +39,23 @@ func (e *examination) add(severity, check, problem, fix string) {
 // Subject is the region that is examined.
 type Subject struct {
 	Config *config.Config
-	Server *pgserver.Server // nil if the region has no database
-	Known  region.Examined  // what the sidecar knows without asking its server
+	Server *pgserver.Server       // nil if the region has no database
+	Known  func() region.Examined // what the sidecar knows at present without asking its server
 	// AwaitsOthers says that the sidecar cannot join before other regions answer.
 	AwaitsOthers bool
 	// SessionChangers lists the objects because of which no session outlasts a failover.
 	SessionChangers func(context.Context, *pgx.Conn) ([]string, error)
 }
 
+// well reports whether the sidecar knows of no error, so that its own sessions with the server go on.
+func (s Subject) well() bool {
+	return !slices.ContainsFunc(s.Known().Findings, func(f *diagnosispb.Finding) bool { return f.GetSeverity() == diagnosis.SeverityError })
+}
+
 // Examine looks for problems in a region: its configuration, its disks, what it
 // reports in HEALTH, and its PostgreSQL server. within is the time after which ctx ends.
 func Examine(ctx context.Context, s Subject, within time.Duration) *diagnosispb.Report {
-	cfg, known := s.Config, s.Known
+	cfg, known := s.Config, s.Known()
 	build := admin.Build()
 	e := &examination{&diagnosispb.Report{Region: cfg.Region, Examined: true, Version: build.Version, Commit: build.Commit, LogLevelMax: catalog.LevelMax}}
 	e.Site = diagnosis.DescribeSite(site.Here().WithServer(cfg.Postgres.DSN))
@@ -76,15 +81,14 @@ func Examine(ctx context.Context, s Subject, within time.Duration) *diagnosispb.
 	}
 	connected := true
 	if s.Server != nil {
-		well := !slices.ContainsFunc(known.Findings, func(f *diagnosispb.Finding) bool { return f.GetSeverity() == diagnosis.SeverityError })
-		checks := append(e.serverChecks(s.Server, known.ReplicationSlot), e.logins(s.Server, cfg))
+		checks := append(e.serverChecks(s.Server, known.ReplicationSlot, within), e.logins(s.Server, cfg))
 		if cfg.KeepsSessions() != config.KeepOff {
 			checks = append(checks, e.sessionChangers(s.SessionChangers))
 		}
-		connected = e.server(ctx, s.Server, checks, within, well)
+		connected = e.server(ctx, s.Server, checks, within, s.well)
 		e.Postgres, e.Database = s.Server.ServerVersion(), s.Server.DatabaseName()
 	}
-	for _, f := range known.Findings {
+	for _, f := range s.Known().Findings { // The sidecar may have noticed a silent server meanwhile.
 		e.addHealth(f, connected)
 	}
 	return e.Report

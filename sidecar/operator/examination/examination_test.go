@@ -16,6 +16,7 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/status/diagnosis"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
 	"quorate/sidecar/status/outage"
 )
@@ -134,22 +135,28 @@ func TestReconnection(t *testing.T) {
 	}
 }
 
-// A server that takes no connection in time may be down or have too much work. The sidecar's
-// own sessions tell which.
-func TestExamineBusyServer(t *testing.T) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0") // accepts, and answers nothing
+// silentServer returns a server that accepts connections, and answers nothing.
+func silentServer(t *testing.T) *pgserver.Server {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer listener.Close()
+	t.Cleanup(func() { listener.Close() })
 	db, err := pgserver.New(pgserver.Config{Postgres: config.Postgres{DSN: "postgres://postgres@" + listener.Addr().String() + "/app?sslmode=disable"}})
 	if err != nil {
 		t.Fatal(err)
 	}
+	return db
+}
+
+// A server that takes no connection in time may be down or have too much work. The sidecar's
+// own sessions tell which.
+func TestExamineBusyServer(t *testing.T) {
+	db := silentServer(t)
 	for well, want := range map[bool]string{true: "warning PostgreSQL is busy", false: "error PostgreSQL in r1 does not answer a login"} {
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		e := &examination{&diagnosispb.Report{Region: "r1"}}
-		e.server(ctx, db, e.serverChecks(db, ""), time.Second, well)
+		e.server(ctx, db, e.serverChecks(db, "", time.Second), time.Second, func() bool { return well })
 		cancel()
 		if len(e.Findings) != 1 || !strings.HasPrefix(e.Findings[0].GetSeverity()+" "+e.Findings[0].GetProblem(), want) {
 			t.Errorf("with sessions that go on: %v: %v", well, e.Findings)
@@ -157,19 +164,34 @@ func TestExamineBusyServer(t *testing.T) {
 	}
 }
 
+// A server that has just frozen is waited for only until the sidecar has noticed that too.
+func TestExamineServerThatHasJustFrozen(t *testing.T) {
+	t.Parallel()
+	db, e := silentServer(t), &examination{&diagnosispb.Report{Region: "r1"}}
+	noticed := time.Now().Add(time.Second)
+	e.server(t.Context(), db, e.serverChecks(db, "", diagnosis.ExamineWithin), diagnosis.ExamineWithin, func() bool { return time.Now().Before(noticed) })
+	if len(e.Findings) != 1 || !strings.Contains(e.Findings[0].GetProblem(), "does not answer a login") || time.Since(noticed) > diagnosis.ExamineWithin/2 {
+		t.Errorf("%v after the sidecar had noticed it: %v", time.Since(noticed), e.Findings)
+	}
+}
+
 // A check that cannot look is no failure of the server, and the checks after it say nothing of the driver.
 func TestChecksThatCannotLook(t *testing.T) {
+	t.Parallel()
 	conn := postgrestest.Connect(t, postgrestest.Start(t, nil), "postgres")
 	db, err := pgserver.New(pgserver.Config{Postgres: config.Postgres{DSN: conn.Config().ConnString()}})
 	if err != nil {
 		t.Fatal(err)
 	}
+	postgrestest.Exec(t, conn, "SELECT pg_advisory_lock(1)")
 	for _, tc := range []struct {
 		statement string
 		timeIsUp  bool
 		want      string
 	}{
-		{"SELECT pg_sleep(600)", true, `^warning first\nwarning PostgreSQL is busy .* within 3s: second; third\n$`},
+		{"SELECT pg_sleep(600)", true, `^warning first\nwarning PostgreSQL is busy, .* within 30s: second; third\n$`},
+		{"SELECT pg_sleep(3.5)", false, `^warning first\nwarning third\n$`},
+		{"SELECT pg_advisory_lock(1)", false, `^warning first\nwarning a check has waited 3s for a lock, .*: second; third\n$`},
 		{"SELECT 1/0", false, `^warning first\nwarning second could not be examined: .*division by zero.*\nwarning third\n$`},
 		{"SELECT pg_terminate_backend(pg_backend_pid())", false, `^warning first\nerror the session with PostgreSQL was lost .*: second; third\n$`},
 	} {
@@ -188,7 +210,7 @@ func TestChecksThatCannotLook(t *testing.T) {
 			_, err := conn.Exec(ctx, tc.statement)
 			return err
 		}}
-		e.server(ctx, db, []serverCheck{finds("first"), second, finds("third")}, 3*time.Second, true)
+		e.server(ctx, db, []serverCheck{finds("first"), second, finds("third")}, diagnosis.ExamineWithin, func() bool { return true })
 		cancel()
 		got := ""
 		for _, f := range e.Findings {

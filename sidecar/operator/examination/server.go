@@ -29,7 +29,7 @@ type serverCheck struct {
 }
 
 // serverChecks lists the checks in the order in which they run. The urgent ones come first, because a busy server may not get to the end.
-func (e *examination) serverChecks(db *pgserver.Server, replicationSlot string) []serverCheck {
+func (e *examination) serverChecks(db *pgserver.Server, replicationSlot string, within time.Duration) []serverCheck {
 	disk := &serverDisk{examination: e}
 	return []serverCheck{
 		{"free disk space", disk.free},
@@ -42,29 +42,32 @@ func (e *examination) serverChecks(db *pgserver.Server, replicationSlot string) 
 		{"the archiving of WAL", e.archiving},
 		{"the OIDs of types", func(ctx context.Context, conn *pgx.Conn) error { return e.typeNumbers(ctx, conn, "") }},
 		{"the definitions of tables", func(ctx context.Context, conn *pgx.Conn) error { return e.standIns(ctx, conn, "") }},
-		{"further databases", e.further},
+		{"further databases", func(ctx context.Context, conn *pgx.Conn) error { return e.further(ctx, conn, within) }},
 		{"the programs for seeding", func(ctx context.Context, _ *pgx.Conn) error { return e.programs(ctx, db) }},
 		{"the room for seeding", disk.roomForCopy},
 		{"the use of transaction ids and WAL positions", e.risks},
 	}
 }
 
-// codeClosed is the SQLSTATE with which a database that is closed refuses connections.
-const codeClosed = "55000"
+// The SQLSTATEs with which a database that is closed refuses connections, and a wait for a lock ends.
+const (
+	codeClosed      = "55000"
+	codeLockTimeout = "55P03"
+)
 
-// server runs checks on PostgreSQL until ctx ends. It reports whether nothing has failed to reach the server. well says that the
+// server runs checks on PostgreSQL until ctx ends. It reports whether nothing has failed to reach the server. well says whether the
 // sidecar's own sessions with it go on.
-func (e *examination) server(ctx context.Context, db *pgserver.Server, checks []serverCheck, within time.Duration, well bool) bool {
+func (e *examination) server(ctx context.Context, db *pgserver.Server, checks []serverCheck, within time.Duration, well func() bool) bool {
 	if ctx.Err() != nil { // another examination has used up the time
 		e.leaveOut(checks, within)
 		return true
 	}
-	conn, err := db.Connect(ctx, purpose.Doctor)
+	conn, err := logIn(ctx, db, within, well)
 	switch {
 	case pgserver.IsCode(err, codeClosed):
 		e.add(diagnosis.SeverityWarning, "postgres", "the database is closed and was not examined: the region is starting, or the database is being repaired or replaced", "paxosctl status --watch")
 		return true
-	case well && errors.Is(err, context.DeadlineExceeded):
+	case errors.Is(err, context.DeadlineExceeded) && well():
 		e.leaveOut(checks, within)
 		return true
 	case err != nil:
@@ -78,6 +81,10 @@ func (e *examination) server(ctx context.Context, db *pgserver.Server, checks []
 		case ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded):
 			e.leaveOut(checks[i:], within)
 			return true
+		case pgserver.IsCode(err, codeLockTimeout):
+			e.add(diagnosis.SeverityWarning, "postgres", fmt.Sprintf("a check has waited %v for a lock, so this was not examined: %s", diagnosis.BlockedWithin(within), subjects(checks[i:])),
+				diagnosis.ExamineLonger(within)+" # pg_locks shows who holds it")
+			return true
 		case conn.IsClosed():
 			e.add(diagnosis.SeverityError, "postgres", fmt.Sprintf("the session with PostgreSQL was lost (%v), so this was not examined: %s", err, subjects(checks[i:])), reconnection(err))
 			return true
@@ -88,9 +95,35 @@ func (e *examination) server(ctx context.Context, db *pgserver.Server, checks []
 	return true
 }
 
+// logIn opens the examination's session. A server that is only busy may take all the time that there is. One with which
+// the sidecar has trouble too is given up early, so that operators do not wait for news of a frozen server.
+func logIn(ctx context.Context, db *pgserver.Server, within time.Duration, well func() bool) (*pgx.Conn, error) {
+	ctx, cancel := pgserver.WhileAlive(ctx, diagnosis.BlockedWithin(within), within, well)
+	defer cancel()
+	conn, err := db.Connect(ctx, purpose.Doctor)
+	if err == nil {
+		if err = limitLockWaits(ctx, conn, within); err == nil {
+			return conn, nil
+		}
+		pgsession.Close(conn)
+	}
+	if ctx.Err() != nil {
+		return nil, fmt.Errorf("%w: %w", err, context.DeadlineExceeded)
+	}
+	return nil, err
+}
+
+// limitLockWaits lets PostgreSQL tell a check that is blocked from one that is slow.
+func limitLockWaits(ctx context.Context, conn *pgx.Conn, within time.Duration) error {
+	if _, err := conn.Exec(ctx, fmt.Sprintf("SET lock_timeout = %d", diagnosis.BlockedWithin(within).Milliseconds())); err != nil {
+		return fmt.Errorf("limit the waits for locks: %w", err)
+	}
+	return nil
+}
+
 // leaveOut reports the checks for which there was no time.
 func (e *examination) leaveOut(checks []serverCheck, within time.Duration) {
-	e.add(diagnosis.SeverityWarning, "postgres", fmt.Sprintf("PostgreSQL is busy or waits for a lock, so this was not examined within %v: %s", within, subjects(checks)),
+	e.add(diagnosis.SeverityWarning, "postgres", fmt.Sprintf("PostgreSQL is busy, so this was not examined within %v: %s", within, subjects(checks)),
 		diagnosis.ExamineLonger(within)+" # pg_stat_activity and top show what keeps it busy")
 }
 
@@ -186,13 +219,16 @@ func (e *examination) programs(ctx context.Context, db *pgserver.Server) error {
 }
 
 // further examines in each further database what belongs to one database.
-func (e *examination) further(ctx context.Context, conn *pgx.Conn) error {
+func (e *examination) further(ctx context.Context, conn *pgx.Conn, within time.Duration) error {
 	names, err := preflight.Further(ctx, conn)
 	if err != nil {
 		return err
 	}
 	return e.addProblems(preflight.InFurther(ctx, conn, names, func(ctx context.Context, other *pgx.Conn) ([]preflight.Problem, error) {
 		name := other.Config().Database
+		if err := limitLockWaits(ctx, other, within); err != nil {
+			return nil, err
+		}
 		if err := e.standIns(ctx, other, name+"."); err != nil {
 			return nil, err
 		}

@@ -24,7 +24,7 @@ func (s *Seeder) ImageSources(ctx context.Context, above paxosgroup.Slot) []stri
 		if err != nil {
 			return diagnosis.Unexamined(region, err), err
 		}
-		return diagnosis.Region(ctx, region, conn, diagnosis.ExamineWithin), nil
+		return diagnosis.Region(ctx, region, conn, diagnosis.GlanceWithin), nil
 	})
 	differing := diagnosis.OtherTypeNumbers(reports.Values())
 	slices.SortStableFunc(regions, func(a, b string) int { return cmp.Compare(min(len(differing[a]), 1), min(len(differing[b]), 1)) })

@@ -14,12 +14,14 @@ import (
 	"quorate/sidecar/status/diagnosis/diagnosispb"
 	"quorate/sidecar/status/health"
 	"quorate/sidecar/status/outage"
+	"quorate/tick"
 )
 
 // How long regions may take. Who waits for a region that asks others waits longer than
 // that region does.
 const (
-	ExamineWithin    = 3 * time.Second  // for a region to examine itself, unless the caller says otherwise
+	ExamineWithin    = 30 * time.Second // for a region to examine itself; a server that is merely busy must get to the end
+	GlanceWithin     = 3 * time.Second  // the same for a caller that can do without the checks that are left out
 	ExamineWithinMax = 10 * time.Minute // the most that a caller can allow for that
 	AnswerWithin     = 4 * time.Second  // for a region's answer
 	AllAnswersWithin = 5 * time.Second  // for the answer of a region that asks all others
@@ -33,10 +35,13 @@ const answerTravels = time.Second
 // Within returns how long a request lets a region examine itself.
 func Within(r *diagnosispb.ExamineRequest) time.Duration {
 	if r.GetWithinNs() <= 0 {
-		return ExamineWithin
+		return GlanceWithin
 	}
 	return min(time.Duration(r.GetWithinNs()), ExamineWithinMax)
 }
+
+// BlockedWithin returns how long an examination that may take within waits for a lock, or for a login at a server that is in trouble.
+func BlockedWithin(within time.Duration) time.Duration { return max(within/10, GlanceWithin) }
 
 // AllReportsWithin returns how long a region may take to collect the reports of all regions, if each may examine itself for within.
 func AllReportsWithin(within time.Duration) time.Duration {
@@ -78,7 +83,14 @@ func Region(ctx context.Context, name string, conn grpc.ClientConnInterface, wit
 	}
 	ctx, cancel = context.WithTimeout(ctx, within+answerTravels)
 	defer cancel()
-	reply, err := diagnosispb.NewDiagnosisClient(conn).Examine(ctx, &diagnosispb.ExamineRequest{WithinNs: int64(within)})
+	ctx, abandon := context.WithCancelCause(ctx)
+	defer abandon(nil)
+	client := diagnosispb.NewDiagnosisClient(conn)
+	go func() { abandon(awaitSilence(ctx, client)) }()
+	reply, err := client.Examine(ctx, &diagnosispb.ExamineRequest{WithinNs: int64(within)})
+	if status.Code(err) == codes.Canceled {
+		return Unexamined(name, context.Cause(ctx))
+	}
 	if status.Code(err) == codes.DeadlineExceeded { // it has just told its time
 		return &diagnosispb.Report{Region: name, Findings: []*diagnosispb.Finding{{Severity: SeverityWarning, Region: name, Check: checkLate,
 			Problem: fmt.Sprintf("the region answers, but has not examined itself within %v", within), Fix: ExamineLonger(within)}}}
@@ -89,6 +101,20 @@ func Region(ctx context.Context, name string, conn grpc.ClientConnInterface, wit
 	report := reply.GetReports()[0]
 	report.Clock = clocks.wall.proto()
 	return report
+}
+
+// awaitSilence returns the reason when a sidecar no longer tells its time, and nil when ctx ends first. A sidecar that
+// stops during its examination is thus given up as early as one that had stopped before.
+func awaitSilence(ctx context.Context, client diagnosispb.DiagnosisClient) error {
+	for tick.Sleep(ctx, time.Second) == nil {
+		asking, cancel := context.WithTimeout(context.WithoutCancel(ctx), AnswerWithin)
+		_, err := client.Clock(asking, &diagnosispb.ClockRequest{})
+		cancel()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Unexamined is the report of a region that did not examine itself because of err.
