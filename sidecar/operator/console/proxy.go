@@ -116,23 +116,25 @@ func (p *Proxy) forward(w http.ResponseWriter, r *http.Request, transport http.R
 	serveUnanswered(w, r, failures)
 }
 
+// fetched is the result of a request to the sidecar with an index.
+type fetched struct {
+	sidecar int
+	answer  answer
+	err     error
+}
+
 // fetchAny asks the sidecars with some indexes at once, and returns the first answer with its sidecar's index. If none
 // answers, it returns -1 and the failure of each.
 func (p *Proxy) fetchAny(ctx context.Context, transport http.RoundTripper, sidecars []int, target url.URL, within time.Duration) (int, answer, []failure) {
-	type result struct {
-		sidecar int
-		answer  answer
-		err     error
-	}
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	results := make(chan result, len(sidecars))
+	results := make(chan fetched, len(sidecars))
 	for _, i := range sidecars {
 		asking.Go(func() {
 			a, err := fetch(ctx, transport, p.Sidecars[i], target, within)
-			results <- result{i, a, err}
+			results <- fetched{i, a, err}
 		})
 	}
 	var failures []failure

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc/credentials/insecure"
+
+	"quorate/sidecar/cluster"
 )
 
 // pausedExcept stands for a network in which all sidecars but one take a request and never answer it.
@@ -64,4 +66,24 @@ func TestFilesOfThePageWithoutSidecarsAreLocal(t *testing.T) {
 			t.Errorf("%s: %d %.80s", file[1], code, body)
 		}
 	}
+}
+
+// allCutOff stands for a network in which each sidecar waits for all others before it answers.
+type allCutOff struct{}
+
+func (allCutOff) RoundTrip(r *http.Request) (*http.Response, error) {
+	time.Sleep(cluster.AnswerWithin)
+	return reachOf{r.URL.Host: r.URL.Host}.RoundTrip(r)
+}
+
+// The age of the state does not grow with the number of sidecars that reach no majority. The clock is a fake one.
+func TestStateWithoutAnyMajority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &Proxy{Sidecars: []Sidecar{{"r1", "r1"}, {"r2", "r2"}, {"r3", "r3"}}}
+		w, begun := httptest.NewRecorder(), time.Now()
+		p.serveState(w, httptest.NewRequest(http.MethodGet, Path+"api/state", nil), allCutOff{})
+		if waited := time.Since(begun); waited > 2*cluster.AnswerWithin || !strings.Contains(w.Body.String(), `"source":"r1"`) {
+			t.Errorf("after %v: %s", waited, w.Body)
+		}
+	})
 }

@@ -3,9 +3,11 @@ package console
 import (
 	"context"
 	"encoding/json"
+	"iter"
 	"net/http"
 	"net/url"
 	"slices"
+	"sync"
 	"time"
 
 	"quorate/sidecar/status/admin"
@@ -77,13 +79,12 @@ func (p *Proxy) serveState(w http.ResponseWriter, r *http.Request, transport htt
 	target := url.URL{Path: r.URL.Path, RawQuery: url.Values{cutOffParameter: p.sayCutOff(r.Context(), transport, known)}.Encode()}
 	var best *viewpoint
 	var failures []failure
-	for _, i := range p.order() {
-		a, err := fetch(r.Context(), transport, p.Sidecars[i], target, stateWithin)
-		if err != nil {
-			failures = append(failures, failureOf(p.Sidecars[i], err))
+	for state := range p.states(r.Context(), transport, target) {
+		if state.err != nil {
+			failures = append(failures, failureOf(p.Sidecars[state.sidecar], state.err))
 			continue
 		}
-		v, second := viewpointOf(i, a), best != nil
+		v, second := viewpointOf(state.sidecar, state.answer), best != nil
 		if !second || v.overrules(*best) {
 			best = &v
 		}
@@ -99,6 +100,38 @@ func (p *Proxy) serveState(w http.ResponseWriter, r *http.Request, transport htt
 	p.current.Store(int64(best.sidecar))
 	p.missing.Store(&best.missing)
 	best.write(w)
+}
+
+// states yields the answers of all sidecars to target, the current one first. If that does not suffice, the others are
+// asked at once. Each of them may wait for silent regions, and the first answer would be out of date after all these waits.
+func (p *Proxy) states(ctx context.Context, transport http.RoundTripper, target url.URL) iter.Seq[fetched] {
+	return func(yield func(fetched) bool) {
+		var asking sync.WaitGroup
+		defer asking.Wait()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		ask := func(i int) <-chan fetched {
+			result := make(chan fetched, 1)
+			asking.Go(func() {
+				a, err := fetch(ctx, transport, p.Sidecars[i], target, stateWithin)
+				result <- fetched{i, a, err}
+			})
+			return result
+		}
+		order := p.order()
+		if !yield(<-ask(order[0])) {
+			return
+		}
+		var others []<-chan fetched
+		for _, i := range order[1:] {
+			others = append(others, ask(i))
+		}
+		for _, result := range others {
+			if !yield(<-result) {
+				return
+			}
+		}
+	}
 }
 
 // sayCutOff asks the sidecars of some regions about themselves, and returns the regions whose answers fit a cut network.
