@@ -37,7 +37,7 @@ counts how many more regions may fail before writes stop.
 
 The urgent checks come first. If a busy server does not answer them all within --timeout,
 a warning names what was not examined. A check waits for a lock for a tenth of that time,
-and for 3s at least.
+and for 3s at least. A lock on a catalog that holds up the login itself can take all of it.
 
 A note names a sign that a program may get wrong answers, such as a column of the
 type pg_lsn. It changes no exit code, and the JSON has it under "notes".

@@ -123,7 +123,7 @@ func limitLockWaits(ctx context.Context, conn *pgx.Conn, within time.Duration) e
 
 // leaveOut reports the checks for which there was no time.
 func (e *examination) leaveOut(checks []serverCheck, within time.Duration) {
-	e.add(diagnosis.SeverityWarning, "postgres", fmt.Sprintf("PostgreSQL is busy, so this was not examined within %v: %s", within, subjects(checks)),
+	e.add(diagnosis.SeverityWarning, "postgres", fmt.Sprintf("PostgreSQL is busy, or a login waits for a lock, so this was not examined within %v: %s", within, subjects(checks)),
 		diagnosis.ExamineLonger(within)+" # pg_stat_activity and top show what keeps it busy")
 }
 
