@@ -11,7 +11,11 @@ type Limits struct {
 	Jobs     int           // Jobs is how many run at once.
 	Clusters int           // Clusters is how many of those may start clusters. It is less than Jobs.
 	Within   time.Duration // A job does not start if it is expected to end later than this. 0 means no limit.
+	TakeRoom func() bool   // A job starts beside others only when this returns true. nil means that it always does.
 }
+
+// askEvery is how often a job that waits for room asks again.
+const askEvery = 100 * time.Millisecond
 
 // Run calls run for the jobs in their order, each in a goroutine of its own, and waits for these calls. It returns the
 // jobs that it has not started, because there was no time for them or because ctx had ended.
@@ -26,11 +30,19 @@ func Run(ctx context.Context, jobs []Job, limits Limits, run func(Job)) (left []
 			continue
 		}
 		job := waiting[at]
-		waiting = slices.Delete(waiting, at, at+1)
 		if ctx.Err() != nil || limits.Within != 0 && time.Since(begun)+job.Expected > limits.Within {
-			left = append(left, job)
+			waiting, left = slices.Delete(waiting, at, at+1), append(left, job)
 			continue
 		}
+		if running != (load{}) && limits.TakeRoom != nil && !limits.TakeRoom() {
+			select {
+			case job := <-ended:
+				running.add(job, -1)
+			case <-time.After(askEvery):
+			}
+			continue
+		}
+		waiting = slices.Delete(waiting, at, at+1)
 		running.add(job, 1)
 		go func() {
 			run(job)

@@ -21,6 +21,7 @@ var cpuGroup = regexp.MustCompile(`(?m)^\d+:(?:[^:]*,)?cpu(?:,[^:]*)?:(.*)$`)
 // of them runs at a time, or their neighbours would starve.
 var demandingTests = []string{
 	"TestChaos",              // It keeps twice as many regions busy as the others.
+	"TestStalls",             // Its repairs run beside the fault suite's clients.
 	"TestNothingHappens",     // Its load is paced, and its followers must keep up.
 	"Test_existing_database", // Two regions load a thousand tables at once.
 }

@@ -33,12 +33,13 @@ func runQueue(out io.Writer, args []string) error {
 	turn := flags.Uint("turn", 0, "with -within: a number that decides which jobs start first")
 	list := flags.Bool("list", false, "only print the tests, in the order of their jobs")
 	var limits queue.Limits
-	flags.IntVar(&limits.Clusters, "clusters", 3, "how many clusters run at once, beside one other job")
+	flags.IntVar(&limits.Clusters, "clusters", 3, "the most clusters that run at once, beside one other job")
 	flags.DurationVar(&limits.Within, "within", 0, "start no job that would end later than this; 0: no limit")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
 	limits.Jobs = limits.Clusters + 1
+	limits.TakeRoom = (&queue.IdleGauge{Idle: queue.MachineIdle}).TakeRoom
 	text, err := os.ReadFile(durationsFile)
 	if err != nil {
 		return err
