@@ -10,19 +10,19 @@ import (
 // history holds everything that was proposed and delivered in one run, which no replica
 // remembers completely. Models share it: add only to a copy.
 type history struct {
-	ballots    []balloted  // every value that a replica accepted, by slot and ballot
-	handed     []Delivered // handed[s-1] is slot s, as first handed out
-	membership Membership  // of the first slot
-	sum        uint64      // of all this; 0: not known yet
+	ballots    []balloted    // every value that a replica accepted, by slot and ballot
+	handed     []Delivered   // handed[s-1] is slot s, as first handed out
+	membership Membership    // of the first slot
+	sum        atomic.Uint64 // of all this; 0: not known yet
 }
 
 // hash is that of a history which is not added to any more.
 func (h *history) hash() uint64 {
-	if sum := atomic.LoadUint64(&h.sum); sum != 0 {
+	if sum := h.sum.Load(); sum != 0 {
 		return sum
 	}
 	sum := deepHash(deepHash(1, &h.ballots), &h.handed) | 1
-	atomic.StoreUint64(&h.sum, sum)
+	h.sum.Store(sum)
 	return sum
 }
 

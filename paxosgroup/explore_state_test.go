@@ -170,8 +170,8 @@ func makeStructPlan(p *plan, t reflect.Type) {
 		plan   *plan
 	}
 	var deep, all []part
-	for i := range t.NumField() {
-		f := t.Field(i)
+	for f := range t.Fields() {
+		f := f
 		q := part{f.Offset, makePlan(f.Type)}
 		all = append(all, q)
 		if !q.plan.flat {

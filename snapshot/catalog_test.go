@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"maps"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -26,9 +27,7 @@ func TestInstalledSource(t *testing.T) {
 	postgrestest.Exec(t, conn, `CREATE TABLE after (id int PRIMARY KEY, at int) PARTITION BY RANGE (id)`, `CREATE TABLE after_1 PARTITION OF after DEFAULT`,
 		`INSERT INTO after SELECT g, g FROM generate_series(1, 100) g`)
 	want := map[string]string{}
-	for n, h := range hashes(t, postgrestest.Connect(t, src, db)) {
-		want[n] = h
-	}
+	maps.Copy(want, hashes(t, postgrestest.Connect(t, src, db)))
 	dest := newWritable(t, dst, "d")
 	if _, err := Load(t.Context(), loadConfig(t, serve(t, &exporter{connString: src.DSN(db)}, 0), dst.DSN(dest))); err != nil {
 		t.Fatal(err)

@@ -125,15 +125,16 @@ func serviceFile(settings map[string]string) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("a file for the connection's settings: %w", err)
 	}
-	text := "[" + serviceName + "]\n"
+	var text strings.Builder
+	text.WriteString("[" + serviceName + "]\n")
 	for k, v := range settings {
 		if strings.ContainsAny(v, "\r\n") {
 			err = errors.Join(err, fmt.Errorf("connection string: %s holds the end of a line, which PostgreSQL's programs cannot be given", k))
 		}
-		text += k + "=" + v + "\n"
+		text.WriteString(k + "=" + v + "\n")
 	}
 	if err == nil {
-		_, err = f.WriteString(text)
+		_, err = f.WriteString(text.String())
 	}
 	if err = errors.Join(err, os.Remove(f.Name())); err != nil {
 		return nil, errors.Join(err, f.Close())

@@ -664,13 +664,13 @@ func (f *fetched) abandon() (told uint64, err error) {
 
 func (l *loader) fetch(ctx context.Context, part uint32) (*fetched, error) {
 	if r, ok := l.client.(*resuming); ok {
-		return &fetched{chunkReader: chunkReader{part: part, recv: r.chunks(ctx, l.m.Image, part)}}, nil
+		return &fetched{part: part, recv: r.chunks(ctx, l.m.Image, part)}, nil
 	}
 	stream, err := l.client.Fetch(ctx, &snapshotpb.FetchRequest{Image: l.m.Image, Part: part})
 	if err != nil {
 		return nil, fmt.Errorf("fetch part %d: %w", part, err)
 	}
-	return &fetched{chunkReader: chunkReader{part: part, recv: stream.Recv}}, nil
+	return &fetched{part: part, recv: stream.Recv}, nil
 }
 
 func (l *loader) setSequences(ctx context.Context, conn *pgx.Conn) error {

@@ -155,7 +155,7 @@ func withDependents(contents []byte, relations []uint32) (list []byte) {
 	dependents := map[string][]string{}
 	for line := range bytes.Lines(contents) {
 		if m := dependsOn.FindSubmatch(line); m != nil {
-			for _, on := range strings.Fields(string(m[1])) {
+			for on := range strings.FieldsSeq(string(m[1])) {
 				dependents[on] = append(dependents[on], id)
 			}
 		} else if listed.Match(line) {

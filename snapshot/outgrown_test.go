@@ -45,7 +45,7 @@ func (h handed[T]) Send(m *T) error {
 
 // Only a backup frees the log, with its first part. An image whose log is given up is void, so that it is begun again.
 func TestImageAndTheLogBehindIt(t *testing.T) {
-	source := &logKeeper{exporter: exporter{connString: postgrestest.Start(t, nil).DSN("postgres")}, outgrown: make(chan struct{})}
+	source := &logKeeper{connString: postgrestest.Start(t, nil).DSN("postgres"), outgrown: make(chan struct{})}
 	bin, err := postgres.BinDir()
 	if err != nil {
 		t.Fatal(err)

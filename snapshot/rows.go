@@ -85,8 +85,7 @@ func (s *Server) Rows(stream grpc.BidiStreamingServer[snapshotpb.RowsRequest, sn
 		}
 		w := &rowsWriter{stream: stream}
 		n, err := in.reader.Copy(ctx, replay.RowsQuery{Schema: req.Table.Schema, Table: req.Table.Name, Columns: req.Columns, Key: req.Key, Values: req.Values}, w)
-		var unfit *replay.UnfitError
-		if errors.As(err, &unfit) {
+		if unfit, ok := errors.AsType[*replay.UnfitError](err); ok {
 			return status.Error(codes.OutOfRange, unfit.Why)
 		}
 		if err == nil {

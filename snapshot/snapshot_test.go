@@ -427,9 +427,7 @@ func relay(t testing.TB, address string, spoil func(b []byte, sofar int64) error
 		t.Fatal(err)
 	}
 	var pumps sync.WaitGroup
-	pumps.Add(1)
-	go func() {
-		defer pumps.Done()
+	pumps.Go(func() {
 		for {
 			client, err := l.Accept()
 			if err != nil {
@@ -467,7 +465,7 @@ func relay(t testing.TB, address string, spoil func(b []byte, sofar int64) error
 				}
 			}()
 		}
-	}()
+	})
 	t.Cleanup(func() {
 		l.Close()
 		pumps.Wait()

@@ -93,7 +93,7 @@ func TestEnvironment(t *testing.T) {
 					t.Setenv(name, "")
 				}
 			}
-			for _, pair := range strings.Fields(here.Replace(tc.env)) {
+			for pair := range strings.FieldsSeq(here.Replace(tc.env)) {
 				name, value, _ := strings.Cut(pair, "=")
 				t.Setenv("OTEL_"+name, value)
 			}

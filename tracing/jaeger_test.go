@@ -163,8 +163,8 @@ func TestJaeger(t *testing.T) {
 	}
 	var traceIDs [2][16]byte
 	// Followers first: no span needs to have been made before another.
-	for i := len(regions) - 1; i >= 0; i-- {
-		tr, err := New(ctx, Config{URL: collector, ClusterID: "c0ffee", Region: regions[i], SampleRatio: 1, BatchDelay: 10 * time.Millisecond})
+	for i, region := range slices.Backward(regions) {
+		tr, err := New(ctx, Config{URL: collector, ClusterID: "c0ffee", Region: region, SampleRatio: 1, BatchDelay: 10 * time.Millisecond})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -184,7 +184,7 @@ func TestJaeger(t *testing.T) {
 			t.Fatal(err)
 		}
 		if st := tr.Stats(); st.Made != st.Exported || st.Made == 0 {
-			t.Errorf("region %s: %+v after shutdown", regions[i], st)
+			t.Errorf("region %s: %+v after shutdown", region, st)
 		}
 	}
 	if traceIDs[1] != client.TraceID {

@@ -59,8 +59,8 @@ func TestMemberCheck(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			w := world{
-				restart:       restart{region: "r1", cluster: "shop", postgres: []uint{18}},
-				ClusterStatus: admin.ClusterStatus{Cluster: "shop", Region: "r1", Leader: "r1", Voters: 3, Phase1: 2, Phase2: 2},
+				region: "r1", cluster: "shop", postgres: []uint{18},
+				Cluster: "shop", Region: "r1", Leader: "r1", Voters: 3, Phase1: 2, Phase2: 2,
 			}
 			for i := range 3 {
 				name := fmt.Sprint("r", i+1)

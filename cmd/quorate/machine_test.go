@@ -14,7 +14,7 @@ import (
 func TestCheckOfALostLogDirectory(t *testing.T) {
 	dir := t.TempDir()
 	a, b := filepath.Join(dir, "a"), filepath.Join(dir, "b")
-	set, _, err := slotlog.OpenSet(slotlog.SetConfig{Config: slotlog.Config{SegmentBytes: 1 << 20}, Dirs: []string{a, b}})
+	set, _, err := slotlog.OpenSet(slotlog.SetConfig{SegmentBytes: 1 << 20, Dirs: []string{a, b}})
 	if err == nil {
 		err = errors.Join(set.Place(1), set.Close(), os.RemoveAll(b)) // main's group, in the first
 	}

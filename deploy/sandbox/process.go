@@ -159,7 +159,7 @@ func statFields(file string) ([]string, error) {
 		return nil, fmt.Errorf("%s has an unknown format", file)
 	}
 	var fields []string
-	for _, f := range bytes.Fields(rest) {
+	for f := range bytes.FieldsSeq(rest) {
 		fields = append(fields, string(f))
 	}
 	return fields, nil

@@ -25,8 +25,8 @@ func filled(t testing.TB, payload int) GroupMessage {
 		n++
 		switch v.Kind() {
 		case reflect.Struct:
-			for i := range v.NumField() {
-				fill(v.Field(i))
+			for _, field := range v.Fields() {
+				fill(field)
 			}
 		case reflect.Bool:
 			v.SetBool(true)

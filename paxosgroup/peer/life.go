@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/paxospb"
@@ -145,11 +146,12 @@ func (ps Points) Check(from paxosgroup.ReplicaID, life Life) error {
 
 // batches says how much is in a log.
 func batches(flushed uint64, disks []Disk) string {
-	s := fmt.Sprintf("%d batches", flushed)
+	var s strings.Builder
+	fmt.Fprintf(&s, "%d batches", flushed)
 	for _, d := range disks {
-		s += fmt.Sprintf(" and %d in directory %d", d.Flushed, d.Number)
+		fmt.Fprintf(&s, " and %d in directory %d", d.Flushed, d.Number)
 	}
-	return s
+	return s.String()
 }
 
 // Heard records how much log a known replica has flushed, and reports whether that is

@@ -263,7 +263,7 @@ func (t *Transport) Send(g paxosgroup.GroupID, msgs []paxosgroup.Message) {
 		if m.Kind == paxosgroup.MsgLearn || m.Kind == paxosgroup.MsgPromise && len(m.Accepted) > 0 && weight(m) > bulkPromiseMin {
 			s = peers[m.To].bulk
 		}
-		x := outgoing{GroupMessage: GroupMessage{Group: g, Message: *m}}
+		x := outgoing{Group: g, Message: *m}
 		if len(m.Entries) > 0 && m.Kind == paxosgroup.MsgAccept {
 			k := slices.IndexFunc(encoded, func(e *encodedEntries) bool {
 				return &e.entries[0] == &m.Entries[0] && len(e.entries) == len(m.Entries)

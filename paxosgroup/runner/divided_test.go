@@ -28,8 +28,8 @@ func startDivided(t *testing.T, groups int, configure func(*GroupConfig)) (*clus
 	c.open = func(id paxosgroup.ReplicaID) (diskLog, map[paxosgroup.GroupID]paxosgroup.Restored, error) {
 		disks[id] = &faultyFS{}
 		s, restored, err := slotlog.OpenSet(slotlog.SetConfig{
-			Config: slotlog.Config{SegmentBytes: 1 << 20, FS: disks[id], RetryInterval: 20 * time.Millisecond},
-			Dirs:   []string{c.dirOf(id, "a"), c.dirOf(id, "b")},
+			SegmentBytes: 1 << 20, FS: disks[id], RetryInterval: 20 * time.Millisecond,
+			Dirs: []string{c.dirOf(id, "a"), c.dirOf(id, "b")},
 		})
 		if err != nil {
 			return nil, nil, err
@@ -114,7 +114,8 @@ func (f *faultyFile) Size() (int64, error) {
 	return info.Size(), nil
 }
 
-func ptr(s string) *string { return &s }
+//go:fix inline
+func ptr(s string) *string { return new(s) }
 
 func TestOneDirectoryFails(t *testing.T) {
 	t.Parallel()
@@ -128,7 +129,7 @@ func TestOneDirectoryFails(t *testing.T) {
 		hit := leader.Status().ID
 		n := c.nodes[hit-1]
 		synctest.Wait() // no earlier write meets the fault
-		disks[hit].broken.Store(ptr("b"))
+		disks[hit].broken.Store(new("b"))
 		began := time.Now()
 		// The proposer hears of it, as one who waits and as one who comes later.
 		_, err := leader.ProposeAndWait(t.Context(), []byte("lost"))
@@ -200,10 +201,10 @@ func TestOneDirectoryFails(t *testing.T) {
 		c.awaitEqual(2, 20)
 		// When all have failed, Run ends.
 		n = c.nodes[hit-1]
-		disks[hit].broken.Store(ptr("b"))
+		disks[hit].broken.Store(new("b"))
 		c.proposeMany(2, 20, 1, 1)
 		eventually.True(t, time.Minute, "group 2 fails", func() bool { return n.runner.Group(2).Failed() != nil })
-		disks[hit].broken.Store(ptr(fmt.Sprint(hit)))
+		disks[hit].broken.Store(new(fmt.Sprint(hit)))
 		c.proposeMany(1, 30, 1, 1)
 		eventually.True(t, time.Minute, "all groups fail", func() bool {
 			return n.runner.Group(1).Failed() != nil && n.runner.Group(3).Failed() != nil
@@ -274,7 +275,7 @@ func TestOneDirectoryIsFull(t *testing.T) {
 			c.awaitEqual(g, 10)
 		}
 		for _, d := range disks {
-			d.full.Store(ptr("b"))
+			d.full.Store(new("b"))
 		}
 		big := strings.Repeat("x", 64<<10)
 		eventually.True(t, time.Minute, "group 2 has no room", func() bool {

@@ -2,6 +2,7 @@ package runner
 
 import (
 	"context"
+	"maps"
 	"runtime"
 	"slices"
 	"sync"
@@ -38,9 +39,7 @@ func startLinked(t *testing.T) *linked {
 		}
 		t.Cleanup(r.Close)
 		addresses := make(map[paxosgroup.ReplicaID]string)
-		for id, address := range l.addresses {
-			addresses[id] = address
-		}
+		maps.Copy(addresses, l.addresses)
 		addresses[way[1]] = r.Addr()
 		l.nodes[way[0]-1].transport.SetPeers(addresses)
 	}

@@ -392,8 +392,7 @@ func (g *Group) ProposeAll(ctx context.Context, term paxosgroup.Ballot, payloads
 	}
 	g.runner.propose(calls...)
 	ended := ctx.Done()
-	for i := len(all) - 1; i >= 0; i-- { // answered in order: the last one means all
-		p := all[i]
+	for _, p := range slices.Backward(all) { // answered in order: the last one means all
 		select {
 		case <-p.done:
 		case <-ended:

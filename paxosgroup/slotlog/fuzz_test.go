@@ -81,8 +81,8 @@ func TestEveryFieldIsKept(t *testing.T) {
 	} {
 		typ := reflect.TypeOf(tc.value)
 		var got []string
-		for i := range typ.NumField() {
-			got = append(got, typ.Field(i).Name)
+		for field := range typ.Fields() {
+			got = append(got, field.Name)
 		}
 		if !reflect.DeepEqual(got, tc.fields) {
 			t.Errorf("%v has fields %v, the format keeps %v", typ, got, tc.fields)

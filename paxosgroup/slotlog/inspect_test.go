@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -178,9 +179,7 @@ func TestInspectTellsEachKindOfDamage(t *testing.T) {
 	} {
 		copied := t.TempDir()
 		files := make(map[string]string)
-		for name, content := range sound {
-			files[name] = content
-		}
+		maps.Copy(files, sound)
 		tc.damage(files)
 		for name, content := range files {
 			if err := os.WriteFile(filepath.Join(copied, name), []byte(content), 0o600); err != nil {

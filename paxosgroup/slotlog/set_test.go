@@ -102,8 +102,8 @@ func (m mounts) kill() {
 
 func setConfig(m mounts, dirs ...string) slotlog.SetConfig {
 	return slotlog.SetConfig{
-		Config: slotlog.Config{SegmentBytes: 8 << 10, FS: m, Manual: true},
-		Dirs:   dirs, Draw: func() uint64 { return 42 },
+		SegmentBytes: 8 << 10, FS: m, Manual: true,
+		Dirs: dirs, Draw: func() uint64 { return 42 },
 	}
 }
 
@@ -526,7 +526,7 @@ type setWorld struct {
 }
 
 func newSetWorld(t *testing.T, seed uint64) *setWorld {
-	w := &setWorld{world: world{t: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 2))}}
+	w := &setWorld{t: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 2))}
 	w.disks, w.dirs = disks(3, seed)
 	for range 6 {
 		w.groups = append(w.groups, &model{slots: map[paxosgroup.Slot]*cell{}, promised: []paxosgroup.Ballot{{}}, base: []paxosgroup.Slot{0}})

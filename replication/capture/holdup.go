@@ -72,7 +72,7 @@ func (h *holdups) commit(header entry.Header, large bool) {
 		h.suspects[n-1].next = header.CommitTime
 	}
 	if large && len(h.suspects) < suspectsMax {
-		s := suspect{Holdup: Holdup{Header: header}, from: latest(previous, header.CommitTime)}
+		s := suspect{Header: header, from: latest(previous, header.CommitTime)}
 		for _, relation := range h.relations {
 			s.Tables = append(s.Tables, h.names[relation])
 		}

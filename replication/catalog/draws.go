@@ -33,7 +33,8 @@ func drawn(of Schemas) string {
 
 // sequenceIn is a condition on pg_class c: it is a sequence of the application in one of some schemas.
 func sequenceIn(of Schemas) string {
-	which := `c.relkind = 'S' AND c.relpersistence <> 't' AND c.relnamespace <> 'quorate'::regnamespace`
+	var which strings.Builder
+	which.WriteString(`c.relkind = 'S' AND c.relpersistence <> 't' AND c.relnamespace <> 'quorate'::regnamespace`)
 	for operator, names := range map[string][]string{"IN": of.Only, "NOT IN": of.Except} {
 		if len(names) == 0 {
 			continue
@@ -42,9 +43,9 @@ func sequenceIn(of Schemas) string {
 		for i, name := range names {
 			quoted[i] = sqltext.Literal(name)
 		}
-		which += fmt.Sprintf(` AND (SELECT n.nspname FROM pg_namespace n WHERE n.oid = c.relnamespace) %s (%s)`, operator, strings.Join(quoted, ", "))
+		fmt.Fprintf(&which, ` AND (SELECT n.nspname FROM pg_namespace n WHERE n.oid = c.relnamespace) %s (%s)`, operator, strings.Join(quoted, ", "))
 	}
-	return which
+	return which.String()
 }
 
 // Schemas selects objects by their schema; the zero value selects all.

@@ -46,8 +46,8 @@ func (r *holdingsResponse) ToError() error {
 // holdingsOf asks a server of the cluster for its copies, and returns them by the names of their streams.
 func (s *Server) holdingsOf(ctx context.Context, name string) (map[string]holding, error) {
 	question := server.JszEventOptions{
-		JSzOptions:         server.JSzOptions{Account: server.DEFAULT_GLOBAL_ACCOUNT, Streams: true, Consumer: true, Config: true},
-		EventFilterOptions: server.EventFilterOptions{Name: name, ExactMatch: true},
+		Account: server.DEFAULT_GLOBAL_ACCOUNT, Streams: true, Consumer: true, Config: true,
+		Name: name, ExactMatch: true,
 	}
 	var response holdingsResponse
 	if err := s.askSystem(ctx, holdingsSubject, question, &response); err != nil {

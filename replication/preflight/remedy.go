@@ -57,11 +57,12 @@ func inReadWriteTransaction(statement string) string {
 // psql returns a command for the shell that runs each statement by itself, because REINDEX
 // CONCURRENTLY cannot run in a transaction, and ends with the first that fails.
 func psql(database string, statements ...string) string {
-	command := "psql -d " + quoted(database) + " -v ON_ERROR_STOP=1"
+	var command strings.Builder
+	command.WriteString("psql -d " + quoted(database) + " -v ON_ERROR_STOP=1")
 	for _, sql := range statements {
-		command += " -c " + quoted(sql)
+		command.WriteString(" -c " + quoted(sql))
 	}
-	return command
+	return command.String()
 }
 
 // quoted is for the shell.

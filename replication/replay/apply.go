@@ -423,8 +423,7 @@ func (a *applier) transaction(t *Transaction) error {
 // at adds to an error the slot in which it occurred or was noticed: answers arrive
 // later.
 func (a *applier) at(err error) error {
-	var conflict *ConflictError
-	if errors.As(err, &conflict) {
+	if conflict, ok := errors.AsType[*ConflictError](err); ok {
 		if conflict.Slot == 0 {
 			conflict.Slot = a.slot
 		}

@@ -253,12 +253,7 @@ func (a *applier) identify(key []entry.Value) {
 }
 
 func isKey(p *plan, col int) bool {
-	for _, k := range p.key {
-		if k == col {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(p.key, col)
 }
 
 func equal(a, b *entry.Value) bool { return a.Kind == b.Kind && bytes.Equal(a.Data, b.Data) }

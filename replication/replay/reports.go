@@ -266,7 +266,7 @@ func (a *applier) report(content []byte) error {
 	if slices.ContainsFunc(p.key, func(k int) bool { return values[p.cols[k].source].Kind == entry.Unchanged }) {
 		return nil
 	}
-	a.waiting.rows = append(a.waiting.rows, waitingRow{Change: entry.Change{Op: entry.Update, Relation: rel, New: values}, awaits: true, new: r})
+	a.waiting.rows = append(a.waiting.rows, waitingRow{Op: entry.Update, Relation: rel, New: values, awaits: true, new: r})
 	if len(a.waiting.rows) > 2*waitingInsertsMax {
 		return a.releaseFirst()
 	}

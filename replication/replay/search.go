@@ -51,7 +51,8 @@ func anyInOrder(lookups []*lookup) bool {
 // searchOne returns a query for the place of one row that has all these values, and whether it must not be sorted.
 func (p *plan) searchOne(values keyValues) (sql string, inOrder bool) {
 	var cheap, costly []string
-	columns := "t.tableoid, t.ctid"
+	var columns strings.Builder
+	columns.WriteString("t.tableoid, t.ctid")
 	for i, k := range p.key {
 		switch c := &p.cols[k]; {
 		case values(i) == "":
@@ -63,7 +64,7 @@ func (p *plan) searchOne(values keyValues) (sql string, inOrder bool) {
 		default:
 			costly = append(costly, p.equals(i, values(i)))
 		}
-		columns += ", t." + p.cols[k].name
+		columns.WriteString(", t." + p.cols[k].name)
 	}
 	same := opaque(append(cheap, costly...))
 	lookups := p.lookups(func(i int) bool { return values(i) == "" })
@@ -75,7 +76,7 @@ func (p *plan) searchOne(values keyValues) (sql string, inOrder bool) {
 	default:
 		turns := make([]string, len(lookups))
 		for i, l := range lookups {
-			turns[i] = "(SELECT " + columns + l.from(values, "") + " LIMIT turn.most)"
+			turns[i] = "(SELECT " + columns.String() + l.from(values, "") + " LIMIT turn.most)"
 		}
 		sql = " FROM pg_catalog.unnest(" + turnsOfOneRow + ") AS turn(most), LATERAL (" + strings.Join(turns, " UNION ALL ") + " OFFSET 0) AS t WHERE " + same
 	}

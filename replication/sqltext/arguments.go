@@ -4,6 +4,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 )
 
 // RoutineRunsArgument reports whether an argument of a routine in PL/pgSQL may become a part of a command that the routine
@@ -115,16 +116,16 @@ func carriersOf(arguments tokens) carriers {
 // reach reports whether a carrier may become SQL in the value of an expression. Any argument that is given by its
 // number counts.
 func (c carriers) reach(ts tokens) bool {
-	before := "" // the constants so far
+	var before strings.Builder // the constants so far
 	for i := 0; i < len(ts); i++ {
 		t, call := ts[i], ts.at(i+1).is("(")
 		switch {
 		case t.kind == literal:
-			before += t.text
+			before.WriteString(t.text)
 		case call && t.isAny("quote_literal", "quote_nullable"):
 			i = ts.closing(i + 1)
 		case call && t.is("quote_ident"):
-			if end := ts.closing(i + 1); !ts.at(end+1).is("|") || !namesRoutine(before, ts.at(end+3).text) {
+			if end := ts.closing(i + 1); !ts.at(end+1).is("|") || !namesRoutine(before.String(), ts.at(end+3).text) {
 				i = end
 			}
 		case call && t.is("format"):

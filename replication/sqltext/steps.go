@@ -125,7 +125,7 @@ func (ts tokens) namesLast(kind StepKind) []Step {
 	if !last.identifier() || last.text == "" || !IsASCII(last.text) {
 		return []Step{{Kind: Unknown}}
 	}
-	return []Step{{Kind: kind, Setting: Setting{Name: last.text[:min(len(last.text), identifierMax)]}}}
+	return []Step{{Kind: kind, Name: last.text[:min(len(last.text), identifierMax)]}}
 }
 
 // setSteps takes what follows SET, unless that is local to the transaction.
@@ -163,7 +163,7 @@ func (ts tokens) setSteps(source string) []Step {
 // characteristicSteps takes the modes of SET SESSION CHARACTERISTICS AS TRANSACTION.
 func (ts tokens) characteristicSteps() (all []Step) {
 	add := func(name, value string) {
-		all = append(all, Step{Kind: Sets, Setting: Setting{Name: "default_transaction_" + name, Value: value}})
+		all = append(all, Step{Kind: Sets, Name: "default_transaction_" + name, Value: value})
 	}
 	for i, t := range ts {
 		switch before := ts.at(i - 1); {
@@ -264,7 +264,7 @@ func (ts tokens) setConfigStep() Step {
 	name, named := ts.argument(0).constant()
 	value, given := ts.argument(1).constant()
 	null := len(ts.argument(1)) == 1 && ts.argument(1)[0].is("null")
-	s := Step{Kind: Sets, Setting: Setting{Name: Lower(name), Value: value, Null: null}, nameParameter: ts.argument(0).parameter(), valueParameter: ts.argument(1).parameter()}
+	s := Step{Kind: Sets, Name: Lower(name), Value: value, Null: null, nameParameter: ts.argument(0).parameter(), valueParameter: ts.argument(1).parameter()}
 	switch local := ts.argument(2); {
 	case len(local) != 1 || !local[0].is("false"), !named && s.nameParameter == 0, !given && !null && s.valueParameter == 0:
 		return Step{Kind: Unknown}

@@ -354,8 +354,7 @@ func port(t *testing.T, conn *pgx.Conn) (port int) {
 }
 
 func code(err error) string {
-	var pg *pgconn.PgError
-	if errors.As(err, &pg) {
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return pg.Code
 	}
 	return ""
@@ -695,8 +694,7 @@ func TestGateway(t *testing.T) {
 }
 
 func detail(err error) string {
-	var pg *pgconn.PgError
-	if errors.As(err, &pg) {
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return pg.Detail
 	}
 	return ""

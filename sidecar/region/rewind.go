@@ -83,8 +83,7 @@ func (c *connection) rewind(ctx context.Context, why string, from entry.LSN) err
 		return err
 	}
 	found, err := c.collect(ctx)
-	var unfit *replay.UnfitError
-	if errors.As(err, &unfit) {
+	if _, ok := errors.AsType[*replay.UnfitError](err); ok {
 		return c.giveUp(err)
 	}
 	if err != nil {

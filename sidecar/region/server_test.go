@@ -15,7 +15,6 @@ import (
 	"quorate/paxosgroup/slotlog"
 	"quorate/replication/entry"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/cluster/placement"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/postgres/pgserver/pgservertest"
@@ -58,7 +57,7 @@ func withShard(t *testing.T) (r *Region, eu *shard.Shard) {
 	r = New(Config{Shards: shard.Config{
 		Region: &config.Config{Region: "r1", Regions: []config.Region{{Name: "r1", Kind: config.KindVoter}}},
 		Others: &cluster.Regions{}, Name: "main", Group: 1, Disk: disk, Logger: slog.New(slog.DiscardHandler),
-		Shards: []cluster.ShardRecord{{Name: "eu", Number: 2, Schemas: []string{"eu"}, Record: placement.Record{Apart: true}}},
+		Shards: []cluster.ShardRecord{{Name: "eu", Number: 2, Schemas: []string{"eu"}, Apart: true}},
 		Start:  func(context.Context, cluster.ShardRecord) (*runner.Group, shard.Disk, error) { return group, disk, nil },
 	}})
 	r.main.Join(groupOf(t, members))

@@ -14,9 +14,9 @@ import (
 
 // stampsOf begins the stamps of a commit that capture has received completely.
 func stampsOf(times capture.Times, h entry.Header) *shard.Stamps {
-	return &shard.Stamps{Commit: wait.Commit{
-		Transaction: wait.Transaction{Header: h}, Committed: times.Committed, Sent: times.Sent, Received: times.Received, Merged: times.Merged, Captured: time.Now(),
-	}}
+	return &shard.Stamps{
+		Header: h, Committed: times.Committed, Sent: times.Sent, Received: times.Received, Merged: times.Merged, Captured: time.Now(),
+	}
 }
 
 // noteHold records why nothing more can be confirmed. The caller holds mu.

@@ -8,7 +8,6 @@ import (
 	"quorate/replication/entry"
 	"quorate/sidecar/shard/shardlog"
 	"quorate/tracing/recent"
-	"quorate/tracing/wait"
 )
 
 // What is remembered of a commit can be found after the log was truncated.
@@ -26,7 +25,7 @@ func TestCommitConfirmedBeforeItsProposalReturns(t *testing.T) {
 	header, captured := entry.Header{Xid: 7, EndLSN: 70}, time.Unix(100, 0)
 	s.account.Own.Add(12, header)
 	s.commits.recent.Chosen(&paxosgroup.Delivered{Slot: 12}, header, captured.Add(time.Millisecond))
-	stamps := &Stamps{Commit: wait.Commit{Transaction: wait.Transaction{Header: header}, Committed: captured, Captured: captured}}
+	stamps := &Stamps{Header: header, Committed: captured, Captured: captured}
 	s.commits.Released(&Position{LSN: header.EndLSN, Note: stamps}, captured.Add(2*time.Millisecond))
 	commit, _ := s.commits.recent.Slot(12)
 	if at, seen := commit.At(recent.Proposed); !seen || !at.Equal(captured) {

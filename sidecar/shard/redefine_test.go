@@ -12,7 +12,7 @@ import (
 )
 
 func TestDefinitionsFollowTheLogAndImages(t *testing.T) {
-	eu := cluster.ShardRecord{Name: "eu", Number: 2, Schemas: []string{"eu"}, Leader: "r2", Record: placement.Record{Apart: true, Decided: 10, Opened: 10, Gate: 2}}
+	eu := cluster.ShardRecord{Name: "eu", Number: 2, Schemas: []string{"eu"}, Leader: "r2", Apart: true, Decided: 10, Opened: 10, Gate: 2}
 	set := newMain(&config.Config{Log: config.Log{KeepBytes: 100}}, eu).set
 	s := set.known[1]
 	has := func(when string, schemas ...string) {

@@ -332,8 +332,8 @@ func (r *replayer) flush(ctx context.Context) error {
 
 // leaveOut removes the entries that an operator had skipped.
 func (r *replayer) leaveOut() {
-	for i := len(r.work) - 1; i >= 0; i-- {
-		if r.shard.set.stoppages.Skips(r.shard.database.Incarnation(), r.shard.stops.StopKey(), paxosgroup.Slot(r.work[i].Slot)) {
+	for i, v := range slices.Backward(r.work) {
+		if r.shard.set.stoppages.Skips(r.shard.database.Incarnation(), r.shard.stops.StopKey(), paxosgroup.Slot(v.Slot)) {
 			r.work = slices.Delete(r.work, i, i+1)
 			r.incarnations = slices.Delete(r.incarnations, i, i+1)
 		}

@@ -8,13 +8,12 @@ import (
 	"quorate/paxosgroup"
 	"quorate/replication/sequence"
 	"quorate/sidecar/cluster"
-	"quorate/sidecar/cluster/placement"
 	"quorate/sidecar/host/config"
 )
 
 // withShard returns a region that leads main and has a shard eu with a log of its own.
 func withShard() (main, eu *Shard) {
-	main = newMain(&config.Config{}, cluster.ShardRecord{Name: "eu", Number: 2, Schemas: []string{"eu"}, Record: placement.Record{Apart: true}})
+	main = newMain(&config.Config{}, cluster.ShardRecord{Name: "eu", Number: 2, Schemas: []string{"eu"}, Apart: true})
 	main.set.running = main.set.known
 	eu = main.set.known[1]
 	main.role.proposing = paxosgroup.Ballot{Counter: 1, Replica: 1}

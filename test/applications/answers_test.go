@@ -30,7 +30,7 @@ func TestAnswers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	permissions, workflows := &spiceDB{site: site{role: "spicedb"}}, &dbos{site{role: "dbos"}}
+	permissions, workflows := &spiceDB{role: "spicedb"}, &dbos{site{role: "dbos"}}
 	for _, s := range []*site{&permissions.site, &workflows.site} {
 		s.open(t, "", superuser)
 		s.admit(t)

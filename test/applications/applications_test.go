@@ -104,10 +104,10 @@ func choose(t *testing.T, programs, gateway string) (all everybody) {
 	}
 	superuser.Path = "/postgres" // where createdb and dropdb go by default
 	for _, a := range []application{
-		&gitea{site: site{role: "gitea", table: "issue", options: giteaDatabase}},
-		&powerDNS{site: site{role: "pdns", table: "records"}},
-		&zabbix{site: site{role: "zabbix", table: "history_uint", options: zabbixDatabase}},
-		&graphile{site: site{role: "graphile_worker", table: "graphile_worker._private_jobs"}},
+		&gitea{role: "gitea", table: "issue", options: giteaDatabase},
+		&powerDNS{role: "pdns", table: "records"},
+		&zabbix{role: "zabbix", table: "history_uint", options: zabbixDatabase},
+		&graphile{role: "graphile_worker", table: "graphile_worker._private_jobs"},
 	} {
 		s := a.home()
 		if strings.Contains(*without, s.role) {

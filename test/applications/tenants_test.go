@@ -30,7 +30,7 @@ func TestTenants(t *testing.T) {
 	var all everybody
 	// signUp has the tenants so far work meanwhile. None may get an error, or skip a number.
 	signUp := func(name, shard string) {
-		u := &users{application: &tenant{site: site{role: name}, service: s, shard: shard}}
+		u := &users{application: &tenant{role: name, service: s, shard: shard}}
 		t.Cleanup(u.rest)
 		before := s.skippedNumbers(t, all)
 		all.during(t, "sign-up of "+name, func() { u.install(t) }, wantNoErrors)
@@ -73,7 +73,7 @@ type service struct {
 
 // installService makes the shared tables and the shards, each of which has an empty schema of its name. leaders are by shard.
 func installService(t *testing.T, c *cluster.Cluster, python string, leaders map[string]string) *service {
-	s := &service{site: site{role: "tenants"}, cluster: c, ports: map[string]int{}}
+	s := &service{role: "tenants", cluster: c, ports: map[string]int{}}
 	gateway := func(region string) *url.URL {
 		u, err := url.Parse(c.GatewayAt(region, "gateway", ""))
 		if err != nil {

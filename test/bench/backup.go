@@ -373,9 +373,9 @@ func (r *backupRun) restoreOnce(ctx context.Context, a *archived, dsn string, fl
 		return 0, 0, err
 	}
 	memory := watchMemory(peakField, cmd.Process.Pid)
-	var said string
+	var said strings.Builder
 	var checked, loaded time.Time
-	for lines := bufio.NewScanner(stderr); lines.Scan(); said += lines.Text() + "\n" {
+	for lines := bufio.NewScanner(stderr); lines.Scan(); said.WriteString(lines.Text() + "\n") {
 		if checked.IsZero() {
 			checked = time.Now()
 		}
@@ -385,7 +385,7 @@ func (r *backupRun) restoreOnce(ctx context.Context, a *archived, dsn string, fl
 	}
 	a.restoreMiB = max(a.restoreMiB, memory())
 	if err := cmd.Wait(); err != nil {
-		return 0, 0, fmt.Errorf("quorate restore %v: %w\n%s", flags, err, said)
+		return 0, 0, fmt.Errorf("quorate restore %v: %w\n%s", flags, err, said.String())
 	}
 	return time.Since(began), checked.Sub(began) + time.Since(loaded), nil
 }

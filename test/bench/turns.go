@@ -85,7 +85,7 @@ func (b *bench) turns(ctx context.Context, all []contender, workload string, cli
 			if err := c.settle(ctx); err != nil {
 				return err
 			}
-			p := &player{contender: c, pids: c.processes(ctx), result: result{cpu: cpu{}}}
+			p := &player{contender: c, pids: c.processes(ctx), cpu: cpu{}}
 			var err error
 			if p.load, err = b.startLoad(ctx, c.dsn(), workload, clients, time.Hour); err != nil {
 				return err

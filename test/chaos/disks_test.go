@@ -67,7 +67,7 @@ func mountDisks(t *testing.T) *disks {
 		}
 	})
 	root := &faultyNode{LoopbackNode: &fs.LoopbackNode{RootData: &fs.LoopbackRoot{Path: behind}}, mode: d.mode}
-	server, err := fs.Mount(d.faulty, root, &fs.Options{MountOptions: fuse.MountOptions{DirectMountStrict: true, FsName: "faulty", Name: "faulty"}})
+	server, err := fs.Mount(d.faulty, root, &fs.Options{DirectMountStrict: true, FsName: "faulty", Name: "faulty"})
 	if err != nil {
 		t.Fatal(err)
 	}

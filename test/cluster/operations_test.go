@@ -408,8 +408,7 @@ func dumpSchema(t *testing.T, c *Cluster, region string) string {
 	t.Helper()
 	out, err := exec.Command("pg_dump", "-s", "-N", "quorate", "-N", "quorate_fence", "-d", c.DSN(region)).Output()
 	if err != nil {
-		var ended *exec.ExitError
-		if errors.As(err, &ended) {
+		if ended, ok := errors.AsType[*exec.ExitError](err); ok {
 			t.Fatalf("pg_dump of %s: %v: %s", region, err, ended.Stderr)
 		}
 		t.Fatal(err)
@@ -426,10 +425,10 @@ func difference(a, b string) string {
 	var out strings.Builder
 	for _, side := range []struct{ mark, have, other string }{{"-", a, b}, {"+", b, a}} {
 		other := map[string]bool{}
-		for _, l := range strings.Split(side.other, "\n") {
+		for l := range strings.SplitSeq(side.other, "\n") {
 			other[l] = true
 		}
-		for _, l := range strings.Split(side.have, "\n") {
+		for l := range strings.SplitSeq(side.have, "\n") {
 			if !other[l] {
 				out.WriteString(side.mark + l + "\n")
 			}
@@ -772,7 +771,7 @@ func resident(t *testing.T, pid int) int64 {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, line := range strings.Split(string(b), "\n") {
+	for line := range strings.SplitSeq(string(b), "\n") {
 		if value, ok := strings.CutPrefix(line, "VmRSS:"); ok {
 			kib, err := strconv.ParseInt(strings.Fields(value)[0], 10, 64)
 			if err != nil {

@@ -148,7 +148,7 @@ func refusedUnlessSaid(t *testing.T, c *Cluster) {
 	}
 	silent := filepath.Join(t.TempDir(), "region.yaml")
 	var lines []string
-	for _, l := range strings.Split(string(text), "\n") {
+	for l := range strings.SplitSeq(string(text), "\n") {
 		if !strings.HasPrefix(l, "durability_regions") {
 			lines = append(lines, l)
 		}
@@ -217,7 +217,7 @@ func TestWitnessAndLearner(t *testing.T) {
 	c.StartAgain("r5")
 	c.Eventually(30*time.Second, "the witness to vote again", func(context.Context) error {
 		out := c.ctl("member", "list")
-		for _, l := range strings.Split(out, "\n") {
+		for l := range strings.SplitSeq(out, "\n") {
 			if f := strings.Fields(l); len(f) >= 4 && f[0] == "r5" && f[1] == "7" && f[2] == "witness" {
 				return nil
 			}

@@ -161,8 +161,7 @@ func sqlState(err error) string {
 	if err == nil {
 		return "success"
 	}
-	var pg *pgconn.PgError
-	if errors.As(err, &pg) {
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return pg.Code
 	}
 	return err.Error()

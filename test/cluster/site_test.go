@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"os/exec"
@@ -376,9 +377,7 @@ func (s *site) rows(want ...int) {
 func newServer(t testing.TB, settings map[string]string) *postgres.Server {
 	t.Helper()
 	all := map[string]string{"shared_buffers": "16MB"}
-	for name, value := range settings {
-		all[name] = value
-	}
+	maps.Copy(all, settings)
 	server := postgrestest.Start(t, all)
 	runOn(t, server.DSN("postgres"), "CREATE DATABASE app")
 	return server

@@ -114,9 +114,9 @@ func boundInserts(ctx context.Context, conn *pgconn.PgConn, n int) error {
 func withServer(ctx context.Context, dataDir string, valgrind []string, f func(*countedServer) error) (err error) {
 	runtime.LockOSThread() // the server gets its parent-death signal when this thread ends
 	defer runtime.UnlockOSThread()
-	s := countedServer{Server: postgres.Server{Dir: filepath.Dir(dataDir), Settings: map[string]string{
+	s := countedServer{Dir: filepath.Dir(dataDir), Settings: map[string]string{
 		"synchronous_standby_names": "", "default_transaction_read_only": "off", "shared_preload_libraries": "plpgsql",
-		"fsync": "off", "jit": "off", "autovacuum": "off", "max_logical_replication_workers": "0"}}}
+		"fsync": "off", "jit": "off", "autovacuum": "off", "max_logical_replication_workers": "0"}}
 	if s.Port, err = ports.Free(); err != nil {
 		return err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -72,11 +73,12 @@ func (s *countedServer) migrateBeside(ctx context.Context, tables int) (pages mi
 		schema := fmt.Sprint("tenant_", n)
 		shard := []*catalog.Placed{&folded, &apart}[n%2]
 		shard.Schemas = append(shard.Schemas, schema)
-		create := "CREATE SCHEMA " + schema
+		var create strings.Builder
+		create.WriteString("CREATE SCHEMA " + schema)
 		for i := range tablesOfTenant {
-			create += fmt.Sprintf(" CREATE TABLE t%d (id serial PRIMARY KEY, up integer REFERENCES t0)", i)
+			fmt.Fprintf(&create, " CREATE TABLE t%d (id serial PRIMARY KEY, up integer REFERENCES t0)", i)
 		}
-		statements = append(statements, create)
+		statements = append(statements, create.String())
 	}
 	if err := s.run(ctx, "postgres", "CREATE DATABASE "+database); err != nil {
 		return pages, err

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 	"regexp"
+	"strings"
 
 	"github.com/yuin/goldmark"
 	"github.com/yuin/goldmark/ast"
@@ -143,23 +144,23 @@ func descendants(parent ast.Node) iter.Seq[ast.Node] {
 
 // renderedText is what a reader sees of a heading: no markup, no tags and no images.
 func renderedText(parent ast.Node, source []byte) string {
-	var s string
+	var s strings.Builder
 	for node := parent.FirstChild(); node != nil; node = node.NextSibling() {
 		switch n := node.(type) {
 		case *ast.Image:
 		case *ast.AutoLink:
-			s += string(n.Label(source))
+			s.WriteString(string(n.Label(source)))
 		case *ast.Text:
 			if n.IsRaw() {
-				s += string(n.Value(source))
+				s.WriteString(string(n.Value(source)))
 			} else {
-				s += unescape(n.Value(source))
+				s.WriteString(unescape(n.Value(source)))
 			}
 		default:
-			s += renderedText(n, source)
+			s.WriteString(renderedText(n, source))
 		}
 	}
-	return s
+	return s.String()
 }
 
 // unescape resolves backslashes and character references.

@@ -26,7 +26,7 @@ var variable = regexp.MustCompile(`^[A-Z_]+=`)
 //	[NAME=VALUE…] [-cluster] PROGRAM [ARGUMENT…]
 func ParseSuite(text string) (Suite, error) {
 	var s Suite
-	for _, word := range strings.Fields(text) {
+	for word := range strings.FieldsSeq(text) {
 		name, value, _ := strings.Cut(word, "=")
 		switch {
 		case s.Command != nil:

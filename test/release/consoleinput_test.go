@@ -53,7 +53,7 @@ func openBusyConsole(t *testing.T, changes ...func([]admin.RegionStatus)) *brows
 			for ; time.Since(begun) > 0; begun, slot = begun.Add(100*time.Millisecond), slot+1 {
 				header := entry.Header{EndLSN: entry.LSN(slot)}
 				commits.Chosen(&paxosgroup.Delivered{Slot: slot}, header, begun)
-				commits.Confirmed(slot, &wait.Commit{Transaction: wait.Transaction{Header: header}, Committed: begun.Add(-80 * time.Millisecond), Received: begun, Confirmed: begun})
+				commits.Confirmed(slot, &wait.Commit{Header: header, Committed: begun.Add(-80 * time.Millisecond), Received: begun, Confirmed: begun})
 			}
 			return map[string]*recent.Commits{shard: commits}
 		},

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/anishathalye/porcupine"
@@ -54,9 +55,9 @@ func (s *store) apply(d paxosgroup.Delivered) {
 // at returns a register as of a slot.
 func (s *store) at(key int, slot paxosgroup.Slot) int {
 	vs := s.versions[key]
-	for i := len(vs) - 1; i >= 0; i-- {
-		if vs[i].slot <= slot {
-			return vs[i].value
+	for _, v := range slices.Backward(vs) {
+		if v.slot <= slot {
+			return v.value
 		}
 	}
 	return 0

@@ -48,7 +48,7 @@ func TestCommits(t *testing.T) {
 	h := entry.Header{Xid: 812, EndLSN: 0x100}
 	c.Accepted(accepted(5, 1), at(3), at(4))
 	c.Accepted(accepted(5, 1), at(30), at(40)) // once more
-	commit := &wait.Commit{Transaction: wait.Transaction{Header: h}, Committed: at(-5), Received: at(0), Captured: at(1), Confirmed: at(10)}
+	commit := &wait.Commit{Header: h, Committed: at(-5), Received: at(0), Captured: at(1), Confirmed: at(10)}
 	if chosen, first := c.Confirmed(5, commit); first {
 		t.Errorf("a commit that was not chosen is confirmed, as of %v", chosen)
 	}
@@ -113,7 +113,7 @@ func BenchmarkLeader(b *testing.B) {
 		h.EndLSN = entry.LSN(slot)
 		c.Accepted(accepted(slot, 1), now, now)
 		c.Chosen(chosen(slot, 1), h, now)
-		c.Confirmed(slot, &wait.Commit{Transaction: wait.Transaction{Header: h}, Committed: now, Received: now, Captured: now, Proposed: now, Confirmed: now})
+		c.Confirmed(slot, &wait.Commit{Header: h, Committed: now, Received: now, Captured: now, Proposed: now, Confirmed: now})
 	}
 }
 

@@ -15,8 +15,8 @@ func at(ms int) time.Time { return time.Unix(1000, 0).Add(time.Duration(ms) * ti
 // commitAt returns a small commit that was committed, sent, captured, chosen and confirmed at these milliseconds.
 func commitAt(xid uint64, committed, sent, captured, chosen, confirmed int) *Commit {
 	return &Commit{
-		Transaction: Transaction{Header: entry.Header{Xid: xid, EndLSN: entry.LSN(100 * xid), Changes: 1}},
-		Committed:   at(committed), Sent: at(sent), Received: at(sent), Captured: at(captured), Proposed: at(captured), Chosen: at(chosen), Confirmed: at(confirmed),
+		Header:    entry.Header{Xid: xid, EndLSN: entry.LSN(100 * xid), Changes: 1},
+		Committed: at(committed), Sent: at(sent), Received: at(sent), Captured: at(captured), Proposed: at(captured), Chosen: at(chosen), Confirmed: at(confirmed),
 	}
 }
 

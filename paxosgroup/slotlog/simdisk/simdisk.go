@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path"
@@ -272,9 +273,7 @@ func (d *Disk) Image() Image {
 func (f *inode) durable() *inode {
 	c := newInode()
 	c.diskSize = f.diskSize
-	for s, b := range f.disk {
-		c.disk[s] = b
-	}
+	maps.Copy(c.disk, f.disk)
 	c.reload()
 	return c
 }

@@ -129,7 +129,7 @@ func (p *Patrol) Run(ctx context.Context) error {
 		a := p.exchange(ctx)
 		// A region that was away may bring a newer State.
 		if known := p.store.current(); now != term || known.newerThan(&w.state) {
-			term, w = now, &walker{judge: judge{self: p.cfg.Region.Region, all: all}, every: every, budgets: budgets}
+			term, w = now, &walker{self: p.cfg.Region.Region, all: all, every: every, budgets: budgets}
 			w.state, _ = decodeState(known.encode()) // a copy of its own
 			w.state.Epoch++
 		}

@@ -40,7 +40,7 @@ func (s *scene) lead(region string, from State) {
 		s.t.Fatal(err)
 	}
 	s.self, s.leader = region, region
-	s.w = &walker{judge: judge{self: region, all: s.fake}, every: 24 * time.Hour, budgets: newBudgets(), state: state}
+	s.w = &walker{self: region, all: s.fake, every: 24 * time.Hour, budgets: newBudgets(), state: state}
 }
 
 func (s *scene) run(d time.Duration) {

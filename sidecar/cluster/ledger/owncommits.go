@@ -119,9 +119,9 @@ func (o *OwnCommits) Through(lsn entry.LSN) paxosgroup.Slot {
 	i := o.search(lsn + 1)
 	switch {
 	case i == 0 && o.forgot > 0:
-		for j := len(o.forgotten) - 1; j >= 0; j-- {
-			if o.forgotten[j].end <= lsn {
-				return o.forgotten[j].slot
+		for _, v := range slices.Backward(o.forgotten) {
+			if v.end <= lsn {
+				return v.slot
 			}
 		}
 		return 0

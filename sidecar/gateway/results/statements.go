@@ -28,8 +28,8 @@ func statementOf(text []byte) statement {
 	if s.access != sqltext.ReadsRows {
 		return s
 	}
-	if at := bytes.IndexByte(text, '('); at >= 0 {
-		s.call = maphash.Bytes(seed, text[:at])
+	if before, _, ok := bytes.Cut(text, []byte{'('}); ok {
+		s.call = maphash.Bytes(seed, before)
 	}
 	return s
 }

@@ -42,13 +42,13 @@ func TestReference(t *testing.T) {
 // keys lists every setting, without the sections.
 func keys(t reflect.Type, section string) []string {
 	var all []string
-	for i := range t.NumField() {
-		if !t.Field(i).IsExported() {
+	for field := range t.Fields() {
+		if !field.IsExported() {
 			continue
 		}
-		name, _, _ := strings.Cut(t.Field(i).Tag.Get("yaml"), ",")
+		name, _, _ := strings.Cut(field.Tag.Get("yaml"), ",")
 		key := joinKey(section, name)
-		switch ft := t.Field(i).Type; ft.Kind() {
+		switch ft := field.Type; ft.Kind() {
 		case reflect.Struct:
 			all = append(all, keys(ft, key)...)
 		case reflect.Slice:

@@ -433,10 +433,8 @@ func (d *decoder) feed(c Config) {
 }
 
 func (d *decoder) oneOf(key, value string, allowed ...string) {
-	for _, a := range allowed {
-		if value == a {
-			return
-		}
+	if slices.Contains(allowed, value) {
+		return
 	}
 	d.report(key, "%q is not one of %s", value, strings.Join(allowed, ", "))
 }

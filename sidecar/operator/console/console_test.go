@@ -150,7 +150,7 @@ func committing(n int, every time.Duration, end time.Time, latency func(slot int
 		at := end.Add(time.Duration(slot-n) * every)
 		commits.Chosen(&paxosgroup.Delivered{Slot: paxosgroup.Slot(slot)}, entry.Header{EndLSN: entry.LSN(slot)}, at)
 		commits.Confirmed(paxosgroup.Slot(slot), &wait.Commit{
-			Transaction: wait.Transaction{Header: entry.Header{EndLSN: entry.LSN(slot)}}, Committed: at.Add(-latency(slot)), Received: at, Confirmed: at,
+			Header: entry.Header{EndLSN: entry.LSN(slot)}, Committed: at.Add(-latency(slot)), Received: at, Confirmed: at,
 		})
 	}
 	return commits

@@ -21,7 +21,7 @@ func stranded() []*report {
 	for _, m := range members.Members[:2] {
 		judge := paxosgroup.Judge{Term: paxosgroup.Ballot{Counter: 1, Replica: 1}, Incarnation: 7}
 		log := &merge.Log{Chosen: 10, Membership: members, Judge: judge, Wrote: merge.Wrote{7: 10}}
-		reports = append(reports, &report{Holder: merge.Holder{Name: m.Region, Logs: map[paxosgroup.GroupID]*merge.Log{merge.Main: log}}, Replica: m.ID})
+		reports = append(reports, &report{Name: m.Region, Logs: map[paxosgroup.GroupID]*merge.Log{merge.Main: log}, Replica: m.ID})
 	}
 	reports[0].Database, reports[0].WithoutDatabase, reports[1].Unsound = true, []string{"r3"}, true
 	reports[0].Candidate = &candidate{Position: pgserver.Adoption{Former: 7, First: 3, Further: map[string]paxosgroup.Slot{"shop": 2}}, Defect: role.Surplus, Intact: true, HasLed: true}

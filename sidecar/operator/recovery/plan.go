@@ -140,9 +140,9 @@ func (c *Coordinator) plan(ctx context.Context, o Options, reports []*report) (*
 		return nil, err
 	}
 	p := &plan{
-		decision: decision{Lost: o.Lost, KnownBelow: merge.KnownBelow(holdersOf(reports)), SequenceMargin: o.SequenceMargin, Shards: map[paxosgroup.GroupID]string{}},
-		summary:  &Summary{Cluster: reports[0].Cluster, ClusterID: idText(reports[0].ClusterID), Options: o},
-		holders:  holdersOf(reports),
+		Lost: o.Lost, KnownBelow: merge.KnownBelow(holdersOf(reports)), SequenceMargin: o.SequenceMargin, Shards: map[paxosgroup.GroupID]string{},
+		summary: &Summary{Cluster: reports[0].Cluster, ClusterID: idText(reports[0].ClusterID), Options: o},
+		holders: holdersOf(reports),
 	}
 	var survivors []paxosgroup.Member
 	for _, r := range reports {

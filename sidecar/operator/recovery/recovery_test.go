@@ -201,12 +201,12 @@ func TestOnlyAReplicaThatThePlanKnewRetires(t *testing.T) {
 }
 
 func TestCallerThatThePlanLacksStopsIt(t *testing.T) {
-	stale := &report{Holder: merge.Holder{Name: "r3"}, Ahead: []string{"r4", "r5"}}
-	wantError(t, checkCallers([]*report{stale, {Holder: merge.Holder{Name: "r4"}}}), "it is called by r5.")
-	if err := checkCallers([]*report{stale, {Holder: merge.Holder{Name: "r4"}}, {Holder: merge.Holder{Name: "r5"}}}); err != nil {
+	stale := &report{Name: "r3", Ahead: []string{"r4", "r5"}}
+	wantError(t, checkCallers([]*report{stale, {Name: "r4"}}), "it is called by r5.")
+	if err := checkCallers([]*report{stale, {Name: "r4"}, {Name: "r5"}}); err != nil {
 		t.Errorf("all callers take part: %v", err)
 	}
-	wantError(t, checkCallers([]*report{{Holder: merge.Holder{Name: "r3"}, Rivals: []string{"r1"}}}), "it is called by r1.")
+	wantError(t, checkCallers([]*report{{Name: "r3", Rivals: []string{"r1"}}}), "it is called by r1.")
 }
 
 func TestSurvivorIsLostThatMayHaveSwitched(t *testing.T) {
@@ -235,7 +235,7 @@ func TestPlanWarnsIfOnlyDeposedLeadersHaveADatabase(t *testing.T) {
 	}
 	var reports []*report
 	for id := paxosgroup.ReplicaID(1); id <= 3; id++ {
-		reports = append(reports, &report{Replica: id, Holder: merge.Holder{Name: fmt.Sprint("r", id), Logs: map[paxosgroup.GroupID]*merge.Log{merge.Main: ledBy(1), eu: ledBy(2)}}})
+		reports = append(reports, &report{Replica: id, Name: fmt.Sprint("r", id), Logs: map[paxosgroup.GroupID]*merge.Log{merge.Main: ledBy(1), eu: ledBy(2)}})
 	}
 	for _, tc := range []struct {
 		main, eu  paxosgroup.ReplicaID // the last leaders
@@ -248,7 +248,7 @@ func TestPlanWarnsIfOnlyDeposedLeadersHaveADatabase(t *testing.T) {
 		{4, 2, []string{"r1", "r2"}, ""},
 		{4, 4, []string{"r1", "r2"}, "WARNING: r1, r2 have"},
 	} {
-		p := &plan{decision: decision{Plan: &merge.Plan{Databases: tc.databases, Shards: []*merge.Shard{{Group: merge.Main, Led: tc.main}, {Group: eu, Led: tc.eu}}}}}
+		p := &plan{Plan: &merge.Plan{Databases: tc.databases, Shards: []*merge.Shard{{Group: merge.Main, Led: tc.main}, {Group: eu, Led: tc.eu}}}}
 		s, warns := &Summary{Deposed: p.deposed(reports)}, tc.warning != ""
 		if text := s.Text(); strings.Contains(text, "WARNING") != warns || !strings.Contains(text, tc.warning) || s.covers(&Summary{}) == warns || !s.covers(s) {
 			t.Errorf("%+v:\n%s", tc, text)
@@ -257,7 +257,7 @@ func TestPlanWarnsIfOnlyDeposedLeadersHaveADatabase(t *testing.T) {
 }
 
 func TestPlanIsReadBackOnlyIfComplete(t *testing.T) {
-	plan := &Summary{ClusterID: idText(oldID), Options: Options{Lost: []string{"r1"}}, Survivors: []Survivor{{Region: "r2", Seeded: "two\nlines"}}, Shards: []Shard{{Name: "main", Slot: 7}}}
+	plan := &Summary{ClusterID: idText(oldID), Lost: []string{"r1"}, Survivors: []Survivor{{Region: "r2", Seeded: "two\nlines"}}, Shards: []Shard{{Name: "main", Slot: 7}}}
 	asJSON, _ := json.MarshalIndent(plan, "", " ")
 	for _, text := range []string{plan.Text(), string(asJSON)} {
 		if got, err := ParseSummary([]byte(text)); err != nil || !reflect.DeepEqual(got, plan) {
@@ -278,7 +278,7 @@ func TestSurvivorsThatNeedNoRecovery(t *testing.T) {
 	}
 	var reports []*report
 	for _, member := range m.Members[2:] {
-		reports = append(reports, &report{Replica: member.ID, Holder: merge.Holder{Name: member.Region, Database: true, Logs: map[paxosgroup.GroupID]*merge.Log{merge.Main: {Membership: m}}}})
+		reports = append(reports, &report{Replica: member.ID, Name: member.Region, Database: true, Logs: map[paxosgroup.GroupID]*merge.Log{merge.Main: {Membership: m}}})
 	}
 	wantError(t, checkSurvivors(Options{Lost: []string{"r1", "r2"}}, reports), "are a quorum")
 	wantError(t, checkSurvivors(Options{Lost: []string{"r1", "r2"}}, reports[1:]), "neither takes part")
@@ -296,8 +296,8 @@ func TestRecoveryGivesAGatewayNoVote(t *testing.T) {
 	}}
 	logs := map[paxosgroup.GroupID]*merge.Log{merge.Main: {Membership: m}}
 	p, err := (&Coordinator{}).plan(t.Context(), Options{Lost: []string{"r1", "r2"}}, []*report{
-		{Replica: 3, Holder: merge.Holder{Name: "r3", Database: true, Logs: logs}},
-		{Replica: 4, Holder: merge.Holder{Name: "g", Logs: logs}, Witness: true, Gateway: true},
+		{Replica: 3, Name: "r3", Database: true, Logs: logs},
+		{Replica: 4, Name: "g", Logs: logs, Witness: true, Gateway: true},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -33,7 +33,7 @@ func history(last, parted paxosgroup.Slot) (entries []paxosgroup.Delivered) {
 func reportWith(t *testing.T, entries []paxosgroup.Delivered) *report {
 	s := newEmptySurvivor(t, 1)
 	records := []paxosgroup.Record{{Kind: paxosgroup.RecordBase, Base: &paxosgroup.Base{}}}
-	sent, received := &report{Holder: merge.Holder{Name: "r3", Database: true}}, &report{}
+	sent, received := &report{Name: "r3", Database: true}, &report{}
 	for _, d := range entries { // each scan reads only what is new
 		flushed := make(chan error, 1)
 		records = append(records, paxosgroup.Record{Kind: paxosgroup.RecordAccept, Ballot: d.Entry.Term, Slot: d.Slot, Entry: d.Entry})
@@ -84,7 +84,7 @@ func TestStoreOfAnotherHistoryIsNotMerged(t *testing.T) {
 			}
 
 			reports := []*report{reportWith(t, tc.survivor)}
-			p := &plan{decision: decision{Shards: map[paxosgroup.GroupID]string{}}, summary: &Summary{}, holders: holdersOf(reports)}
+			p := &plan{Shards: map[paxosgroup.GroupID]string{}, summary: &Summary{}, holders: holdersOf(reports)}
 			p.Plan, err = merge.Merge(p.holders)
 			must(err)
 			c := &Coordinator{OpenStore: func(string, string) (*backup.Archive, error) { return archive, nil }}

@@ -69,7 +69,7 @@ func (r *Region) survey(ctx context.Context, req *recoverypb.SurveyRequest) (*re
 	cfg := r.cfg.Region
 	id, _ := r.cfg.Member.Current()
 	rep := &report{
-		Holder: merge.Holder{Name: cfg.Region}, Cluster: cfg.Cluster, ClusterID: id.ClusterID, Replica: id.ReplicaID, Witness: r.cfg.Database == nil,
+		Name: cfg.Region, Cluster: cfg.Cluster, ClusterID: id.ClusterID, Replica: id.ReplicaID, Witness: r.cfg.Database == nil,
 		Gateway: cfg.Own().IsGateway(),
 		Store:   cfg.Backup.Store, Recovered: id.Recovered, Phase: s.Phase, Apart: r.apart, Attempt: s.Attempt, Lost: s.Lost, MaySwitch: s.MaySwitch,
 		Shards: map[paxosgroup.GroupID]string{merge.Main: mainShard}, Adopts: true, FromDatabase: s.FromDatabase, Writable: r.writable(),

@@ -125,7 +125,7 @@ func (h *Holds) ClaimRest(kind Kind, slot paxosgroup.Slot, yielded func()) *Clai
 }
 
 func (h *Holds) claim(kind Kind, slot paxosgroup.Slot, yielded func()) *Claim {
-	c := &Claim{Hold: Hold{Kind: kind, After: slot}, of: h, begun: time.Now(), yielded: yielded}
+	c := &Claim{Kind: kind, After: slot, of: h, begun: time.Now(), yielded: yielded}
 	h.claims = append(h.claims, c)
 	return c
 }

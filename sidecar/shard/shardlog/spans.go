@@ -30,8 +30,8 @@ func (sp Spans) Finish(slot paxosgroup.Slot) {
 
 // Whole returns the highest slot up to limit that does not divide a large transaction.
 func (sp Spans) Whole(limit paxosgroup.Slot) paxosgroup.Slot {
-	for i := len(sp) - 1; i >= 0; i-- {
-		if s := sp[i]; s.first <= limit && (s.end == 0 || limit < s.end) {
+	for _, s := range slices.Backward(sp) {
+		if s.first <= limit && (s.end == 0 || limit < s.end) {
 			return s.first - 1
 		}
 	}

@@ -181,7 +181,7 @@ func TestReleasedCodesStay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, code := range strings.Fields(string(released)) {
+	for code := range strings.FieldsSeq(string(released)) {
 		if !All().Has(Kind(code)) {
 			t.Errorf("the code %s is gone", code)
 		}

@@ -49,7 +49,7 @@ func TestWhichDatabasesGoOn(t *testing.T) {
 }
 
 func step(slot paxosgroup.Slot, number uint32, s entry.Step, after uint64, schemas ...string) Placement {
-	return Placement{Slot: slot, Placement: entry.Placement{Number: number, Step: s, After: after, Schemas: schemas}}
+	return Placement{Slot: slot, Number: number, Step: s, After: after, Schemas: schemas}
 }
 
 // A survivor has learned a fold, but not the end of the log that it continues.
@@ -68,15 +68,15 @@ func TestAMissingFoldTakesBackWhatFollowed(t *testing.T) {
 	if got := []paxosgroup.Slot{p.Shard(Main).Keep, p.Shard(2).Keep, p.Shard(3).Keep}; !slices.Equal(got, []paxosgroup.Slot{49, 39, 1}) || !p.Shard(4).Unmade {
 		t.Fatalf("logs end at %v; unmade: %t", got, p.Shard(4).Unmade)
 	}
-	eu, err := p.Revert(2, Placed{Record: placement.Record{Decided: 50, After: 40, Opened: 3, Gate: 2}})
+	eu, err := p.Revert(2, Placed{Decided: 50, After: 40, Opened: 3, Gate: 2})
 	if want := (placement.Record{Apart: true, Decided: 3, Opened: 3, Gate: 2}); err != nil || !reflect.DeepEqual(eu.Record, want) {
 		t.Errorf("the folded shard: %+v, %v", eu, err)
 	}
-	us, err := p.Revert(3, Placed{Record: placement.Record{Apart: true, Decided: 70, Opened: 70, Gate: 2}, Schemas: []string{"us", "ca"}})
+	us, err := p.Revert(3, Placed{Apart: true, Decided: 70, Opened: 70, Gate: 2, Schemas: []string{"us", "ca"}})
 	if err != nil || !reflect.DeepEqual(us.Record, placement.Record{}) || !slices.Equal(us.Schemas, []string{"us"}) {
 		t.Errorf("the unfolded shard: %+v, %v", us, err)
 	}
-	if _, err := p.Revert(2, Placed{Record: placement.Record{Decided: 50, After: 40}}); err == nil {
+	if _, err := p.Revert(2, Placed{Decided: 50, After: 40}); err == nil {
 		t.Error("a shard is set apart although nothing says since when")
 	}
 }
@@ -105,7 +105,7 @@ func TestAShardAheadOfMain(t *testing.T) {
 			t.Errorf("%s: the log is kept up to slot %d; orphaned: %t", tc.name, s.Keep, s.Orphaned)
 		}
 		joins := placement.Joins{{Slot: 20, Schemas: []string{"ada"}}, {Slot: 31, Schemas: []string{"bob"}}}
-		known, err := p.Revert(2, Placed{Record: placement.Record{Apart: true, Decided: 11, Opened: 11, Gate: 2, Joins: joins, Admitted: 31}, Schemas: []string{"ada", "bob", "eu"}})
+		known, err := p.Revert(2, Placed{Apart: true, Decided: 11, Opened: 11, Gate: 2, Joins: joins, Admitted: 31, Schemas: []string{"ada", "bob", "eu"}})
 		if err != nil || !known.Apart || known.Joins.Last() != 20 || len(known.Joins.After(known.Admitted)) != 0 || !slices.Equal(known.Schemas, []string{"ada", "eu"}) {
 			t.Errorf("%s: a region that knew of a later join has %+v, %v", tc.name, known, err)
 		}
