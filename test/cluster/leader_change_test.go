@@ -19,26 +19,44 @@ import (
 	"quorate/deploy/sandbox/postgres/postgrestest"
 )
 
-// TestRules runs the scenarios behind the design's rules on real processes, one after
-// the other on one cluster.
-func TestRules(t *testing.T) {
-	postgrestest.SkipIfShort(t)
-	t.Parallel() // it mostly waits
-	// Readers that are not terminated would block replay forever.
-	c := Start(t, Options{Regions: 3, Settings: map[string]string{"replay.max_reader_delay": "1h"}})
-	c.scenario(t, "whole_dump_restores", wholeDumpRestores) // while the database is empty
-	c.scenario(t, "schema_for_each_application", schemaForEachApplication)
+// TestRulesOfTerms checks that nothing of an ended term takes effect later, and that no slot or commit is left waiting.
+func TestRulesOfTerms(t *testing.T) {
+	c := startForRules(t)
 	c.scenario(t, "straggler_across_terms_fk", stragglerAcrossTerms)
 	c.scenario(t, "noop_slot_wait_applied", noopSlotWaitApplied)
 	c.scenario(t, "confirm_past_divergent", confirmPastDivergent)
 	c.scenario(t, "fence_after_crash", fenceAfterCrash)
 	c.scenario(t, "lock_pg_class", lockPgClass)
-	c.scenario(t, "pg_dump_vs_alter_then_promote", pgDumpVsAlterThenPromote)
+}
+
+// TestServerLosesItsHistory takes WAL, recent commits or everything from a leader's server. The region must notice that, and take a new copy.
+func TestServerLosesItsHistory(t *testing.T) {
+	c := startForRules(t)
 	c.scenario(t, "slot_invalidated", slotInvalidated)
 	c.scenario(t, "vm_rollback", vmRollback)
+	c.scenario(t, "lsn_reuse_after_wipe", lsnReuseAfterWipe)
+}
+
+// TestDrawsAcrossFailover replaces a leader whose clients only draw values of sequences.
+func TestDrawsAcrossFailover(t *testing.T) {
+	c := startForRules(t)
 	c.scenario(t, "nextval_only_failover", nextvalOnlyFailover)
 	c.scenario(t, "nextval_only_failover while a client waits", nextvalWaiterFailover)
-	c.scenario(t, "lsn_reuse_after_wipe", lsnReuseAfterWipe)
+}
+
+// TestDumps runs pg_dump and pg_restore as applications do, also across a failover.
+func TestDumps(t *testing.T) {
+	c := startForRules(t)
+	c.scenario(t, "whole_dump_restores", wholeDumpRestores) // while the database is empty
+	c.scenario(t, "schema_for_each_application", schemaForEachApplication)
+	c.scenario(t, "pg_dump_vs_alter_then_promote", pgDumpVsAlterThenPromote)
+}
+
+func startForRules(t *testing.T) *Cluster {
+	postgrestest.SkipIfShort(t)
+	t.Parallel() // it mostly waits
+	// Readers that are not terminated would block replay forever.
+	return Start(t, Options{Regions: 3, Settings: map[string]string{"replay.max_reader_delay": "1h"}})
 }
 
 // A transaction that began before its region lost leadership commits after the region

@@ -24,19 +24,29 @@ import (
 	"quorate/test/skip"
 )
 
-// TestOperations runs the procedures of operators and their tools on one cluster.
+// TestOperations runs what a sound cluster meets every day: sessions in followers, schema changes, transfers, and more writes than replay can take.
 func TestOperations(t *testing.T) {
 	c := startForOperations(t)
-	c.scenario(t, "rolled_back_data_dir", rolledBackDataDir) // while there is little to seed
-	c.scenario(t, "copied_while_running", copiedWhileRunning)
 	c.scenario(t, "fence_at_every_table", fenceAtEveryTable)
 	c.scenario(t, "sessions_of_a_follower", sessionsOfAFollower)
 	c.scenario(t, "ddl_replicates", ddlReplicates)
+	c.scenario(t, "planned_transfer", plannedTransfer)
+	c.scenario(t, "slow_replay", slowReplay)
+}
+
+// TestDataDirPutBack restores a sidecar's files to an earlier state.
+func TestDataDirPutBack(t *testing.T) {
+	c := startForOperations(t)
+	c.scenario(t, "rolled_back_data_dir", rolledBackDataDir) // while there is little to seed
+	c.scenario(t, "copied_while_running", copiedWhileRunning)
+}
+
+// TestStopsAndInterruptions has replay stop, a server hang, and commands wait or end half way. An operator mends what they leave.
+func TestStopsAndInterruptions(t *testing.T) {
+	c := startForOperations(t)
 	c.scenario(t, "replay_stops", replayStops)
 	c.scenario(t, "mended_by_hand", mendedByHand)
-	c.scenario(t, "planned_transfer", plannedTransfer)
 	c.scenario(t, "slow_leader_stays", slowLeaderStays)
-	c.scenario(t, "slow_replay", slowReplay)
 	c.scenario(t, "index_is_built_ahead", indexIsBuiltAhead)
 	c.scenario(t, "interrupted_commands", interruptedCommands)
 	c.scenario(t, "connections_stay_local", connectionsStayLocal)

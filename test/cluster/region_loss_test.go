@@ -11,15 +11,25 @@ import (
 	"quorate/test/skip"
 )
 
-// TestRulesOfFive plays those that need a quorum beside two regions.
+// TestRulesOfFive seeds a region while others are cut off or lost, which needs a quorum beside two regions.
 func TestRulesOfFive(t *testing.T) {
 	skip.Unless(t, skip.Heavy)
-	t.Parallel() // it mostly waits
-	c := Start(t, Options{})
-	c.scenario(t, "leader_replaced", leaderReplaced)
-	c.scenario(t, "three_regions_down", threeRegionsDown)
+	c := startFive(t)
 	c.scenario(t, "seed_with_waiter_then_depose", seedWithWaiterThenDepose)
 	c.scenario(t, "reseed_with_two_losses", reseedWithTwoLosses)
+}
+
+// TestOutagesAmongFive takes the leader away, and then a majority.
+func TestOutagesAmongFive(t *testing.T) {
+	skip.Unless(t, skip.Heavy)
+	c := startFive(t)
+	c.scenario(t, "leader_replaced", leaderReplaced)
+	c.scenario(t, "three_regions_down", threeRegionsDown)
+}
+
+func startFive(t *testing.T) *Cluster {
+	t.Parallel() // it mostly waits
+	return Start(t, Options{})
 }
 
 // Whatever part of a leader is lost, another region takes writes while it is away.

@@ -21,18 +21,32 @@ import (
 )
 
 // TestRewind cuts off a leader with commits that wait, lets another region lead and
-// write to the same rows, and reconnects the first one, in several ways. The sidecars'
-// role is no superuser.
+// write to the same rows, and reconnects the first one, in several ways.
 func TestRewind(t *testing.T) {
-	t.Parallel() // it mostly waits
-	c := Start(t, Options{Regions: 3, OrdinaryRole: true})
+	c := startForRepairs(t)
 	c.scenario(t, "repair_meets_later_insert", repairMeetsLaterInsert)
 	c.scenario(t, "undone_and_handed_over_again", undoneAndHandedOverAgain)
-	c.scenario(t, "killed_while_repaired", killedWhileRepaired)
 	c.scenario(t, "what rows cannot say", notByRows)
+}
+
+// TestRewindIsInterrupted kills a former leader while it undoes its lost commits.
+func TestRewindIsInterrupted(t *testing.T) {
+	c := startForRepairs(t)
+	c.scenario(t, "killed_while_repaired", killedWhileRepaired)
+}
+
+// TestRewindInShards has a region lose commits of some shards while it replays others, and while shards are folded and unfolded.
+func TestRewindInShards(t *testing.T) {
+	c := startForRepairs(t)
 	c.scenario(t, "repair_among_replays", repairAmongReplays)
 	c.scenario(t, "redelivered_from_before_unfold", redeliveredFromBeforeUnfold)
 	c.scenario(t, "folded_before_the_repair", foldedBeforeTheRepair)
+}
+
+// startForRepairs starts a cluster whose sidecars' role is no superuser.
+func startForRepairs(t *testing.T) *Cluster {
+	t.Parallel() // it mostly waits
+	return Start(t, Options{Regions: 3, OrdinaryRole: true})
 }
 
 // cutOff describes a leader that was cut off while clients wait in COMMIT there.
