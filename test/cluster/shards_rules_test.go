@@ -14,39 +14,53 @@ import (
 	"quorate/sidecar/status/admin"
 )
 
-// TestRulesOfShards breaks rules of shards on purpose while clients write in two of them. In
-// the end every region must hold every acknowledged commit of both once, and nothing else.
-func TestRulesOfShards(t *testing.T) {
+// busyShards is a cluster in which r1 leads main and r2 leads eu, while clients write in both.
+type busyShards struct {
+	*Cluster
+	writers []*Appender
+}
+
+func startBusyShards(t *testing.T) busyShards {
 	postgrestest.SkipIfShort(t)
 	c, _ := startWithShard(t)
 	appenderIn(c, "r1", "public")
 	c.Exec("r1", "CREATE TABLE shared (id int PRIMARY KEY)")
-	run := func(args ...string) {
-		t.Helper()
-		if out, err := c.Paxosctl(args...); err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
-	}
-	run("shard", "fold", "eu")
+	c.ctl("shard", "fold", "eu")
 	appenderIn(c, "r1", "eu")
-	run("shard", "unfold", "eu")
-	writers := []*Appender{startIn(c, 2, "public"), startIn(c, 2, "eu")}
-	scenario := func(name string, f func(t *testing.T, c *Cluster)) {
-		c.scenario(t, name, func(t *testing.T, c *Cluster) {
-			f(t, c)
-			for _, w := range writers {
-				w.AwaitProgress(t, 20, time.Minute)
-			}
-		})
-	}
+	c.ctl("shard", "unfold", "eu")
+	return busyShards{c, []*Appender{startIn(c, 2, "public"), startIn(c, 2, "eu")}}
+}
+
+// play runs a scenario, after which the clients of both shards must go on.
+func (b busyShards) play(t *testing.T, name string, f func(t *testing.T, c *Cluster)) {
+	b.scenario(t, name, func(t *testing.T, c *Cluster) {
+		f(t, c)
+		for _, w := range b.writers {
+			w.AwaitProgress(t, 20, time.Minute)
+		}
+	})
+}
+
+// TestRulesOfShards breaks rules of shards on purpose while clients write in two of them. The leader of eu must not lose its commits.
+func TestRulesOfShards(t *testing.T) {
+	b := startBusyShards(t)
 	// No region follows both logs, so the image is of one that leads a shard.
-	scenario("image_of_partial_leader", func(_ *testing.T, c *Cluster) {
+	b.play(t, "image_of_partial_leader", func(_ *testing.T, c *Cluster) {
 		c.Do("wipe r3", func(ctx context.Context) error { return c.Wipe(ctx, "r3") })
 		c.StartAgain("r3")
 		follows(c, "r3")
+		c.awaitVotes()
 	})
+	b.play(t, "divergent_beside_busy_shard", divergentBesideBusyShard)
+	b.play(t, "seeded_beside_busy_shard", seededBesideBusyShard)
+	b.check(t)
+}
+
+// TestRulesOfMain replaces a member of main's group and the database of main's leader, while clients write in main and in another shard.
+func TestRulesOfMain(t *testing.T) {
+	b := startBusyShards(t)
 	// A region's lost replica counts in main's group until the other one counts the new one.
-	scenario("replaced_in_main_only", func(t *testing.T, c *Cluster) {
+	b.play(t, "replaced_in_main_only", func(t *testing.T, c *Cluster) {
 		c.Do("wipe r3", func(ctx context.Context) error { return c.Wipe(ctx, "r3") })
 		begun := time.Now()
 		c.StartAgain("r3")
@@ -66,15 +80,14 @@ func TestRulesOfShards(t *testing.T) {
 		if !eu.Time.Before(main.Time) {
 			t.Errorf("main's group forgot the lost disk %v before that of eu did", eu.Time.Sub(main.Time))
 		}
+		follows(c, "r3")
 	})
-	scenario("divergent_beside_busy_shard", divergentBesideBusyShard)
-	scenario("seeded_beside_busy_shard", seededBesideBusyShard)
-	scenario("seeded_leader_of_main", seededLeaderOfMain)
+	b.play(t, "seeded_leader_of_main", seededLeaderOfMain)
 	// A client gets past the fence. The region that has the commit must not keep it, and the
 	// shards that it leads lose nothing that was acknowledged.
-	c.AllowCopy("r1")
-	scenario("forged_second_shard", func(t *testing.T, c *Cluster) {
-		run("leader", "transfer", "--shard", "eu", "--to", "r1")
+	b.AllowCopy("r1")
+	b.play(t, "forged_second_shard", func(t *testing.T, c *Cluster) {
+		c.ctl("leader", "transfer", "--shard", "eu", "--to", "r1")
 		conn := c.Connect("r1")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -87,7 +100,13 @@ func TestRulesOfShards(t *testing.T) {
 			t.Errorf("%s returned for a transaction that no log can hold", tag)
 		}
 	})
-	for _, w := range writers {
+	b.check(t)
+}
+
+// check stops the clients. Every region must then hold every acknowledged commit of both shards once, and nothing else.
+func (b busyShards) check(t *testing.T) {
+	c := b.Cluster
+	for _, w := range b.writers {
 		w.Stop()
 	}
 	if t.Failed() {
@@ -99,7 +118,7 @@ func TestRulesOfShards(t *testing.T) {
 			t.Errorf("%s holds %d rows of a transaction that no log can hold", region, n)
 		}
 	}
-	for _, w := range writers {
+	for _, w := range b.writers {
 		w.Check(t)
 	}
 	if out, err := c.Paxosctl("verify"); err != nil || !strings.Contains(out, "eu.appended") {
