@@ -20,15 +20,26 @@ import (
 
 // TestClosedDatabases runs what deployment scripts send before they drop or rename a database that is in use.
 func TestClosedDatabases(t *testing.T) {
-	t.Parallel()
-	c := Start(t, Options{Regions: 3})
-	c.Exec(c.Leader(), "CREATE ROLE keeper LOGIN CREATEDB PASSWORD 'keeper'", "CREATE TABLE orders (n int)")
+	c := startWithKeeper(t)
 	c.scenario(t, "the usual scripts drop a database", usualScriptsDrop)
 	c.scenario(t, "a database is opened just after its sessions were ended", openedAfterSessionsEnded)
 	c.scenario(t, "a closed database is altered while the sidecar enters it", alteredBesideALogin)
 	c.scenario(t, "a login that fails leaves no database ajar", abandonedByALogin)
 	c.scenario(t, "a transaction that closes a database stays whole", closingTransactionStaysWhole)
+}
+
+// TestClosedDatabaseUnderFaults takes a closed database through a failover, a seeding and a transfer.
+func TestClosedDatabaseUnderFaults(t *testing.T) {
+	c := startWithKeeper(t)
 	c.scenario(t, "a closed database stays closed and whole", closedDatabaseStaysWhole)
+}
+
+// startWithKeeper starts a cluster with the role keeper, which may create databases.
+func startWithKeeper(t *testing.T) *Cluster {
+	t.Parallel()
+	c := Start(t, Options{Regions: 3})
+	c.Exec(c.Leader(), "CREATE ROLE keeper LOGIN CREATEDB PASSWORD 'keeper'", "CREATE TABLE orders (n int)")
+	return c
 }
 
 // keeperDSN leads to a database through a region's gateway, as a role that is no superuser.

@@ -44,6 +44,26 @@ func (c *Cluster) awaitIn(database, sql, want string, regions ...string) {
 
 // TestFurtherDatabases has the promises of the first database hold in another one, on direct connections.
 func TestFurtherDatabases(t *testing.T) {
+	c := startWithShop(t)
+	c.scenario(t, "a commit waits for its own stream", commitWaitsForItsStream)
+	c.scenario(t, "a follower is killed within a batch", killedWithinABatch)
+	c.scenario(t, "a cut-off leader is repaired", furtherDatabaseIsRepaired)
+	c.scenario(t, "a missing database is no dropped one", missingDatabaseIsSeeded)
+}
+
+// TestCommandsOnDatabases creates, alters and renames databases on direct connections, also where the cluster must refuse that.
+func TestCommandsOnDatabases(t *testing.T) {
+	c := startWithShop(t)
+	c.scenario(t, "no client keeps the sidecar out", sidecarIsNotKeptOut)
+	c.scenario(t, "a follower refuses", followerRefusesDatabases)
+	c.scenario(t, "an empty stray is dropped", emptyStrayIsDropped)
+	c.scenario(t, "a follower has no room", followerHasNoRoom)
+	c.scenario(t, "a sidecar starts beside a waiting renaming", startBesideWaitingRenaming)
+	c.scenario(t, "a local database is replicated on request", localDatabaseIsReplicated)
+}
+
+// startWithShop starts a cluster with the further database shop, and imports rows there.
+func startWithShop(t *testing.T) *Cluster {
 	t.Parallel()
 	c := Start(t, Options{Regions: 3, OrdinaryRole: true})
 	leader := c.Leader()
@@ -62,17 +82,7 @@ func TestFurtherDatabases(t *testing.T) {
 		}
 		return nil
 	})
-
-	c.scenario(t, "no client keeps the sidecar out", sidecarIsNotKeptOut)
-	c.scenario(t, "a follower refuses", followerRefusesDatabases)
-	c.scenario(t, "an empty stray is dropped", emptyStrayIsDropped)
-	c.scenario(t, "a follower has no room", followerHasNoRoom)
-	c.scenario(t, "a commit waits for its own stream", commitWaitsForItsStream)
-	c.scenario(t, "a follower is killed within a batch", killedWithinABatch)
-	c.scenario(t, "a sidecar starts beside a waiting renaming", startBesideWaitingRenaming)
-	c.scenario(t, "a cut-off leader is repaired", furtherDatabaseIsRepaired)
-	c.scenario(t, "a missing database is no dropped one", missingDatabaseIsSeeded)
-	c.scenario(t, "a local database is replicated on request", localDatabaseIsReplicated)
+	return c
 }
 
 func localDatabaseIsReplicated(t *testing.T, c *Cluster) {

@@ -29,7 +29,7 @@ if [ "$set" = short ]; then
 else
 	whole+=(./replication/{catalog,preflight,pgsession,replay,sequence,walsend} ./sidecar/gateway ./snapshot ./test/typenumbers)
 	parts+=(./test/decoding)
-	tests+=(TestDecoding TestStandby TestFurtherDatabases TestDatabasesThroughGateways)
+	tests+=(TestDecoding TestStandby TestFurtherDatabases TestCommandsOnDatabases TestDatabasesThroughGateways)
 fi
 pattern=$(printf '^%s$|' "${tests[@]}" | sed 's,/,$/^,g; s,|$,,')
 
