@@ -44,20 +44,26 @@ func bulkRows(table string, first, last int) string {
 	return fmt.Sprintf("INSERT INTO %s SELECT i, md5(i::text) FROM generate_series(%d, %d) i", table, first, last)
 }
 
-// Large transactions are sent, and applied by the followers, while they run. Nobody sees anything of that.
-func TestPieces(t *testing.T) {
+// startForPieces starts a cluster that sends running transactions in small pieces. small commits a row beside them. ended waits until no
+// transaction is applied ahead, and the regions are equal.
+func startForPieces(t *testing.T) (c *Cluster, small, ended func()) {
 	postgrestest.SkipIfShort(t)
 	t.Parallel()
-	c := Start(t, Options{Regions: 3, SteadyLeader: true, Backup: true, Feed: true, Settings: map[string]string{"capture.fragment_bytes_max": "16KiB"}})
+	c = Start(t, Options{Regions: 3, SteadyLeader: true, Backup: true, Feed: true, Settings: map[string]string{"capture.fragment_bytes_max": "16KiB"}})
 	c.Exec(c.Leader(), "CREATE TABLE big (id int PRIMARY KEY, v text)", "CREATE TABLE small (id serial PRIMARY KEY)", "CREATE TABLE keyless (id int, v text)")
 	c.awaitValue(c.Names, "the brakes", "SELECT count(*)::int FROM pg_trigger WHERE tgname = 'quorate_brake'", 3)
 	c.Backup(true) // the cluster's first image would end the session of the region that gives it
-	small := func() { c.Exec(c.Leader(), "INSERT INTO small DEFAULT VALUES") }
-	ended := func() {
+	small = func() { c.Exec(c.Leader(), "INSERT INTO small DEFAULT VALUES") }
+	ended = func() {
 		c.awaitValue(c.Names, "the end of that session", "SELECT count(*)::int FROM pg_replication_origin WHERE roname LIKE '%ahead%'", 0)
 		c.AwaitEqual()
 	}
+	return c, small, ended
+}
 
+// Large transactions are sent, and applied by the followers, while they run. Nobody sees anything of that.
+func TestPieces(t *testing.T) {
+	c, small, ended := startForPieces(t)
 	c.scenario(t, "the session that has applied the pieces commits them", func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
 		conn := c.runAhead(t, leader, bulkRows("big", 1, 5000))
@@ -86,6 +92,22 @@ func TestPieces(t *testing.T) {
 			return nil
 		})
 	})
+	c.guessScenarios(t, ended)
+	c.scenario(t, "a new leader drops the pieces of the old one", func(t *testing.T, c *Cluster) {
+		leader := c.Leader()
+		c.runAhead(t, leader, bulkRows("big", 20_001, 25_000))
+		c.KillNow(leader, sandbox.Both)
+		c.Exec(c.Leader(c.Others(leader)...), bulkRows("big", 20_001, 20_010))
+		c.StartAgain(leader)
+		ended()
+	})
+}
+
+// TestPiecesBesideOtherWork has transactions applied ahead beside failed batches, schema changes, images and locks.
+func TestPiecesBesideOtherWork(t *testing.T) {
+	c, small, ended := startForPieces(t)
+	c.Exec(c.Leader(), bulkRows("big", 1, 10_000)) // The images must hold committed rows of the table that the running transaction fills.
+	ended()
 	c.scenario(t, "followers keep pace with an import whose batches fail", func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
 		c.Exec(leader, "CREATE TABLE imported (id int PRIMARY KEY, v text)")
@@ -108,7 +130,6 @@ func TestPieces(t *testing.T) {
 		must(t, conn, "CREATE INDEX ON made (v)", bulkRows("copied", 1, 3000), "COMMIT")
 		ended()
 	})
-	c.guessScenarios(t, ended)
 	c.scenario(t, "replay does not wait for that session", func(t *testing.T, c *Cluster) {
 		leader := c.Leader()
 		c.Exec(leader, "INSERT INTO keyless VALUES (0, 'same'), (0, 'same')")
@@ -143,14 +164,6 @@ func TestPieces(t *testing.T) {
 		if err := want.Differences(t.Context(), into, false); err != nil {
 			t.Error(err)
 		}
-	})
-	c.scenario(t, "a new leader drops the pieces of the old one", func(t *testing.T, c *Cluster) {
-		leader := c.Leader()
-		c.runAhead(t, leader, bulkRows("big", 20_001, 25_000))
-		c.KillNow(leader, sandbox.Both)
-		c.Exec(c.Leader(c.Others(leader)...), bulkRows("big", 20_001, 20_010))
-		c.StartAgain(leader)
-		ended()
 	})
 	c.scenario(t, "a writer is not slowed while the walsender waits for its lock", func(t *testing.T, c *Cluster) {
 		leader := c.Leader()

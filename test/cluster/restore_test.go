@@ -36,13 +36,39 @@ type moment struct {
 	state State
 }
 
-// TestRestore runs quorate restore and quorate undo against the archive of a real cluster.
+// firstCommits follow the first image. The leader changes between large and second.
+type firstCommits struct{ first, large, second moment }
+
+// TestRestore runs quorate restore against the archive of a real cluster, with each kind of target.
 func TestRestore(t *testing.T) {
+	r, commits := startWithArchive(t)
+	r.play(t, "targets", commits.restoresToTargets)
+}
+
+// TestRestoreAfterMistakes brings back rows and tables with quorate restore and quorate undo, also when something is in the way.
+func TestRestoreAfterMistakes(t *testing.T) {
+	r, _ := startWithArchive(t)
+	r.play(t, "killed", resumesAfterKill)
+	r.play(t, "unreachable", namesWhatIsReachable)
+	r.play(t, "undo", undoesMassDelete)
+	r.play(t, "left out", mindsWhatIsLeftOut)
+	r.play(t, "refused", goesOnFromTheNextImage)
+	r.play(t, "dropped table", bringsBackDroppedTable)
+}
+
+// TestRestoreOfAWholeCluster restores across shards and beside upkeep, rehearses a restore, and founds a new cluster from the archive.
+func TestRestoreOfAWholeCluster(t *testing.T) {
+	r, _ := startWithArchive(t)
+	r.play(t, "shards", restoresAcrossFolds)
+	r.play(t, "verify", verifiesByRestoring)
+	r.play(t, "upkeep", imagesBesideUpkeep)
+	r.play(t, "new cluster", foundsNewCluster)
+}
+
+// startWithArchive starts a cluster whose archive has an image, and after it a large transaction, a failover and schema changes.
+func startWithArchive(t *testing.T) (r restoring, h firstCommits) {
 	c := Start(t, Options{Regions: 3, Backup: true, Settings: map[string]string{"capture.fragment_bytes_max": "64KiB"}})
-	spare := Spare(t)
-	scenario := func(name string, f func(*testing.T, restoring)) {
-		c.scenario(t, name, func(t *testing.T, c *Cluster) { f(t, restoring{c, spare}) })
-	}
+	r = restoring{c, Spare(t)}
 	c.Exec(c.Leader(), "CREATE ROLE shop LOGIN PASSWORD 'old'", "CREATE SCHEMA eu",
 		"CREATE TABLE customers (id serial PRIMARY KEY, name text UNIQUE)", "ALTER TABLE customers OWNER TO shop",
 		"CREATE TABLE orders (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, customer int REFERENCES customers ON DELETE CASCADE, note text)",
@@ -51,17 +77,25 @@ func TestRestore(t *testing.T) {
 		"INSERT INTO orders (customer, note) SELECT 1 + n % 100, md5(n::text) FROM generate_series(1, 20000) n")
 	c.AwaitEqual()
 	c.Backup(true)
-	scenario("targets", restoresToTargets)
-	scenario("killed", resumesAfterKill)
-	scenario("unreachable", namesWhatIsReachable)
-	scenario("undo", undoesMassDelete)
-	scenario("left out", mindsWhatIsLeftOut)
-	scenario("refused", goesOnFromTheNextImage)
-	scenario("dropped table", bringsBackDroppedTable)
-	scenario("shards", restoresAcrossFolds)
-	scenario("verify", verifiesByRestoring)
-	scenario("upkeep", imagesBesideUpkeep)
-	scenario("new cluster", foundsNewCluster)
+
+	old := r.Leader()
+	h.first = r.commit(old, "INSERT INTO customers (name) VALUES ('first')", "INSERT INTO keyless VALUES (1), (1)", "CREATE TABLE doomed AS SELECT 1 AS n")
+	h.large = r.commit(old, "UPDATE orders SET note = note || '!' WHERE id <= 5000")
+	r.KillNow(old, sandbox.Sidecar)
+	leader := r.Leader(r.without(old)...)
+	r.StartAgain(old)
+	h.second = r.commit(leader, "ALTER TABLE customers ADD since date DEFAULT now()", "INSERT INTO customers (name) VALUES ('second')")
+	r.Exec(leader, "ALTER ROLE shop PASSWORD 'new'")
+	r.commit(leader, "DROP TABLE doomed")
+	r.Backup(false)
+	fill(t, t.Context(), r.spare.DSN("postgres"), "CREATE ROLE shop NOLOGIN")
+	return r, h
+}
+
+// play runs a scenario on the cluster and its spare server.
+func (r restoring) play(t *testing.T, name string, f func(*testing.T, restoring)) {
+	t.Helper()
+	r.scenario(t, name, func(t *testing.T, c *Cluster) { f(t, restoring{c, r.spare}) })
 }
 
 // commit runs statements as one transaction, in a region that takes its writes.
@@ -133,28 +167,17 @@ func (r restoring) find(flags ...string) []restore.Commit {
 
 func atTime(t time.Time) string { return "--time=" + t.Format(time.RFC3339Nano) }
 
-func restoresToTargets(t *testing.T, r restoring) {
-	old := r.Leader()
-	first := r.commit(old, "INSERT INTO customers (name) VALUES ('first')", "INSERT INTO keyless VALUES (1), (1)", "CREATE TABLE doomed AS SELECT 1 AS n")
-	large := r.commit(old, "UPDATE orders SET note = note || '!' WHERE id <= 5000")
-	r.KillNow(old, sandbox.Sidecar)
-	leader := r.Leader(r.without(old)...)
-	r.StartAgain(old)
-	second := r.commit(leader, "ALTER TABLE customers ADD since date DEFAULT now()", "INSERT INTO customers (name) VALUES ('second')")
-	r.Exec(leader, "ALTER ROLE shop PASSWORD 'new'")
-	r.commit(leader, "DROP TABLE doomed")
-	r.Backup(false)
-
-	fill(t, t.Context(), r.spare.DSN("postgres"), "CREATE ROLE shop NOLOGIN")
+func (h firstCommits) restoresToTargets(t *testing.T, r restoring) {
+	leader := r.Leader()
 	r.restore("before_drop", "--before", fmt.Sprint(r.find("--op", "ddl", "--table", "doomed", "--limit", "1")[0].Slot))
-	r.wantState("before_drop", second.state)
+	r.wantState("before_drop", h.second.state)
 	r.wantTrue("postgres", "SELECT NOT rolcanlogin AND rolpassword IS NULL FROM pg_authid WHERE rolname = 'shop'")
 	r.wantTrue("before_drop", "INSERT INTO customers (name) VALUES ('new') RETURNING id > 102")
 
 	r.restore("between_fragments", "--slot", fmt.Sprint(r.find("--op", "update", "--table", "ord*", "--min-rows", "5000")[0].Slot-1))
-	r.wantState("between_fragments", first.state)
+	r.wantState("between_fragments", h.first.state)
 
-	r.restore("one_table", atTime(large.after), "--table", "orders")
+	r.restore("one_table", atTime(h.large.after), "--table", "orders")
 	r.wantTrue("one_table", "SELECT count(*) = 20000 AND count(*) FILTER (WHERE note LIKE '%!') = 5000 AND NOT EXISTS (SELECT FROM customers) FROM orders")
 
 	r.wantRefusal(1, "exists", r.spare.DSN("one_table"), "--latest")
