@@ -97,17 +97,16 @@ func (c *Cluster) knockAsSuperuser(region string) (stop func()) {
 	return func() { cancel(); knocking.Wait() }
 }
 
-// TestNoDatabaseIsSound takes the replication slots from all regions at once, in ever worse circumstances. No acknowledged
-// row may be lost, in the first database or in a further one.
-func TestNoDatabaseIsSound(t *testing.T) {
-	c := Start(t, Options{Regions: 3, AllowCopies: true})
+// startWithOrders starts a cluster with equal tables in the first database and in a further one. writes adds a row to both, and
+// finds each earlier one once in the given regions.
+func startWithOrders(t *testing.T) (c *Cluster, both []*Cluster, writes func(regions ...string)) {
+	c = Start(t, Options{Regions: 3, AllowCopies: true})
 	shop := c.InFurther("shop")
 	both, rows := []*Cluster{c, shop}, 0
 	for _, in := range both {
 		in.Exec(c.Leader(), "CREATE TABLE orders (id serial PRIMARY KEY, note text)", "CREATE TABLE keyless (n int)")
 	}
-	// writes adds a row, and finds each earlier one once in all regions.
-	writes := func(regions ...string) {
+	writes = func(regions ...string) {
 		t.Helper()
 		rows++
 		leader := c.Leader(regions...)
@@ -118,13 +117,22 @@ func TestNoDatabaseIsSound(t *testing.T) {
 			c.awaitIn(database, "SELECT (SELECT count(*) FROM orders WHERE note IS NULL) || ' ' || count(*) FROM keyless", fmt.Sprint(rows, " ", rows), regions...)
 		}
 	}
-	adoptions := func() (n int) {
-		for _, region := range c.Names {
-			n += c.logged(region, "this database is now the cluster's")
-		}
-		return n
-	}
 	writes(c.Names...)
+	return c, both, writes
+}
+
+// adoptions counts how often a region's database has become the cluster's.
+func (c *Cluster) adoptions() (n int) {
+	for _, region := range c.Names {
+		n += c.logged(region, "this database is now the cluster's")
+	}
+	return n
+}
+
+// TestEverySlotIsDropped takes the replication slots from all regions at once, while their servers run on. No acknowledged
+// row may be lost, in the first database or in a further one.
+func TestEverySlotIsDropped(t *testing.T) {
+	c, _, writes := startWithOrders(t)
 
 	// Followers have written nothing, so they only need new slots. The former leader is seeded.
 	c.awaitIntact(c.Names...)
@@ -135,12 +143,19 @@ func TestNoDatabaseIsSound(t *testing.T) {
 	follows(c, former)
 	writes(c.Names...)
 	for _, region := range c.without(former) {
-		if c.logged(region, "database does not match the log") > 0 || adoptions() > 0 {
+		if c.logged(region, "database does not match the log") > 0 || c.adoptions() > 0 {
 			t.Fatalf("follower %s has lost its database", region)
 		}
 	}
+	c.AwaitEqual()
+}
 
-	// The followers' servers are restarted too, and one region stays away at first. Only the leader's database is known to be complete.
+// TestNoDatabaseIsSound takes the replication slots from all regions at once, and restarts ever more of their servers. No acknowledged
+// row may be lost, in the first database or in a further one.
+func TestNoDatabaseIsSound(t *testing.T) {
+	c, both, writes := startWithOrders(t)
+
+	// The followers' servers are restarted, and one region stays away at first. Only the leader's database is known to be complete.
 	c.awaitIntact(c.Names...)
 	holder := c.Leader()
 	present, absent := c.without(holder)[0], c.without(holder)[1]
@@ -152,12 +167,12 @@ func TestNoDatabaseIsSound(t *testing.T) {
 	stopKnocking := c.knockAsSuperuser(holder)
 	c.startAll(holder, present)
 	c.fixInDoctor(holder, health.NoSoundDatabase, absent+" does not answer")
-	if adoptions() > 0 {
+	if c.adoptions() > 0 {
 		t.Fatalf("a database was adopted while %s was silent", absent)
 	}
 	c.StartAgain(absent)
 	c.Eventually(2*time.Minute, "an adoption, and a leader", func(context.Context) error {
-		if adoptions() != 1 || !slices.ContainsFunc(c.Names, func(region string) bool { return c.Region(region).Writable }) {
+		if c.adoptions() != 1 || !slices.ContainsFunc(c.Names, func(region string) bool { return c.Region(region).Writable }) {
 			return fmt.Errorf("%s: %s", holder, c.Region(holder).Health)
 		}
 		return nil

@@ -112,16 +112,33 @@ func (r *readers) end(t *testing.T, within time.Duration) {
 // load its image one after the other, can be read all the while, and report the
 // statement. None of their output contains data that it must not.
 func TestHeal(t *testing.T) {
-	t.Parallel() // it mostly waits
-	c := Start(t, Options{Regions: 3, Postgres: map[string]string{"quorate.show_statements": "on", "log_statement": "all"}})
-	search := c.plant()
+	c, search := startWithSecrets(t)
 	c.scenario(t, "every_follower_stops", everyFollowerStops)
-	c.scenario(t, "failover_between", failoverBetween)
 	c.scenario(t, "one_region_down", stopsWithOneDown)
-	c.scenario(t, "too_large_to_send", tooLargeToSend)
 	c.scenario(t, "failover_would_wait", failoverWouldWait)
 	c.scenario(t, "one_is_seeded_at_once", oneIsSeededAtOnce) // last, because the next seeding would have to wait
 	search(t)
+}
+
+// TestFailoverWhileHealing loses the leader before both stopped followers have its image.
+func TestFailoverWhileHealing(t *testing.T) {
+	c, search := startWithSecrets(t)
+	c.scenario(t, "failover_between", failoverBetween)
+	search(t)
+}
+
+// TestLeaderCannotSend has the leader commit a row that can reach no other region.
+func TestLeaderCannotSend(t *testing.T) {
+	c, search := startWithSecrets(t)
+	c.scenario(t, "too_large_to_send", tooLargeToSend)
+	search(t)
+}
+
+// startWithSecrets starts a cluster whose servers log every statement. search fails the test if a process has revealed a secret.
+func startWithSecrets(t *testing.T) (c *Cluster, search func(t *testing.T)) {
+	t.Parallel() // it mostly waits
+	c = Start(t, Options{Regions: 3, Postgres: map[string]string{"quorate.show_statements": "on", "log_statement": "all"}})
+	return c, c.plant()
 }
 
 // healed waits until regions follow again, after the statement that stopped them.
