@@ -373,7 +373,7 @@ var mutantsOfOneLog = []mutant{
 		edits: []edit{
 			{"sidecar/region/incarnations.go", "\tbreaking.Go(func() { db.BreakDeadlocks(ctx, r.noteBlockers) })\n", "\tif !ON {\n\t\tbreaking.Go(func() { db.BreakDeadlocks(ctx, r.noteBlockers) })\n\t}\n"},
 		},
-		tests: []string{"test/cluster TestRules/lock_pg_class"},
+		tests: []string{"test/cluster TestRulesOfTerms/lock_pg_class"},
 	},
 	{
 		name:   "readers hold up a promotion",
@@ -389,7 +389,7 @@ var mutantsOfOneLog = []mutant{
 		edits: []edit{
 			{"sidecar/postgres/pgserver/incarnation.go", "\t\tcase status != nil && *status == \"lost\" || position == nil:\n", "\t\tcase !ON && status != nil && *status == \"lost\" || position == nil:\n"},
 		},
-		tests: []string{"test/cluster TestRules/slot_invalidated"},
+		tests: []string{"test/cluster TestServerLosesItsHistory/slot_invalidated"},
 	},
 	{
 		name:   "only what writes is applied",
@@ -397,7 +397,7 @@ var mutantsOfOneLog = []mutant{
 		edits: []edit{
 			{"sidecar/shard/replayer.go", "\tr.shard.role.applied = slot\n", "\tif !ON || r.session.replay.Progress() == uint64(slot) {\n\t\tr.shard.role.applied = slot\n\t}\n"},
 		},
-		tests: []string{"test/cluster TestRules/noop_slot_wait_applied"},
+		tests: []string{"test/cluster TestRulesOfTerms/noop_slot_wait_applied"},
 	},
 	{
 		name:   "own commits by their region",
@@ -407,7 +407,7 @@ var mutantsOfOneLog = []mutant{
 			{"sidecar/cluster/ledger/ledger.go", "p.LSN > of.Repaired && !of.Own.Matches(p.Header) {", "p.LSN > of.Repaired && !ON && !of.Own.Matches(p.Header) {"},
 			{"sidecar/region/stream.go", "return !s.Account().Own.AllResent(c.resumptions, c.ledger.Seen)", "return !ON && !s.Account().Own.AllResent(c.resumptions, c.ledger.Seen)"},
 		},
-		tests: []string{"test/cluster TestRules/lsn_reuse_after_wipe"},
+		tests: []string{"test/cluster TestServerLosesItsHistory/lsn_reuse_after_wipe"},
 	},
 	{
 		name:   "a server that was put back goes on",
@@ -417,7 +417,7 @@ var mutantsOfOneLog = []mutant{
 			{"sidecar/shard/session.go", "\tcase applied < base:\n", "\tcase !ON && applied < base:\n"},
 			{"sidecar/shard/session.go", "\tcase redelivered < floor:\n", "\tcase !ON && redelivered < floor:\n"},
 		},
-		tests: []string{"test/cluster TestRules/vm_rollback"},
+		tests: []string{"test/cluster TestServerLosesItsHistory/vm_rollback"},
 	},
 	{
 		name:   "the leader's image is an ordinary snapshot",

@@ -212,7 +212,7 @@ var mutantsOfShards = []mutant{
 		edits: []edit{
 			{"replication/rewind/collect.go", "slices.ContainsFunc(c.Commits, beneath) {", "ON && len(c.Commits) > 0 || slices.ContainsFunc(c.Commits, beneath) {"},
 		},
-		tests: []string{"replication/rewind TestReplayedOnTop", "test/cluster TestRewind/repair_among_replays"},
+		tests: []string{"replication/rewind TestReplayedOnTop", "test/cluster TestRewindInShards/repair_among_replays"},
 	},
 	{
 		name:   "rows stand where main's do",
@@ -220,7 +220,7 @@ var mutantsOfShards = []mutant{
 		edits: []edit{
 			{"sidecar/shard/seeding/image.go", "\t\tslots[s.Record.Name] = base.Slot\n", "\t\tif ON {\n\t\t\tbase.Slot = paxosgroup.Slot(rows.Slot)\n\t\t}\n\t\tslots[s.Record.Name] = base.Slot\n"},
 		},
-		tests: []string{"test/cluster TestRewind/repair_among_replays"},
+		tests: []string{"test/cluster TestRewindInShards/repair_among_replays"},
 	},
 	{
 		name:   "a repair lets clients in early",
@@ -228,7 +228,7 @@ var mutantsOfShards = []mutant{
 		edits: []edit{
 			{"sidecar/region/rewind.go", "\t\tleft--\n", "\t\tleft--\n\t\tif ON && done.Touched > 0 {\n\t\t\tif err := c.server.AllowConnections(ctx); err != nil {\n\t\t\t\treturn done, err\n\t\t\t}\n\t\t\ttime.Sleep(100 * time.Millisecond)\n\t\t}\n"},
 		},
-		tests: []string{"test/cluster TestRewind/repair_among_replays"},
+		tests: []string{"test/cluster TestRewindInShards/repair_among_replays"},
 	},
 	{
 		name:   "main alone lets clients in",
