@@ -1,6 +1,14 @@
 # Every target runs from a clean checkout; tools are pinned in go.mod (go tool).
 .DEFAULT_GOAL := build
-.PHONY: help recovery setup build install package image test-package test-machines test-chart test-kubernetes test-alerts demo demo-down cost bench bench-failover bench-consensus bench-replay bench-schema bench-jobs bench-backup bench-gateway bench-member bench-tpcc bench-slots bench-tail report versions test-unit test-changed test test-long test-generated test-release test-versions test-clients test-pools test-applications lint vulncheck race race-all sim explore mutants chaos chaos-mutants soak fuzz proto clean
+.PHONY: help setup build install package image test-package test-machines test-kubernetes test-alerts demo demo-down report test test-gate \
+	test-long test-release test-versions cost bench lint vulncheck sim explore mutants soak fuzz chaos chaos-mutants proto clean
+
+# A command that does not choose classes of tests runs them all, so that none succeeds by running nothing.
+export QUORATE_TESTS = all
+# Tests that call psql or pg_dump by name get those of the servers.
+ifdef QUORATE_POSTGRES_BIN
+export PATH := $(QUORATE_POSTGRES_BIN):$(PATH)
+endif
 
 help: ## list the targets
 	@awk -F ':.* ## ' '/^[a-z-]+:.* ## / { printf "%-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -53,86 +61,45 @@ demo: setup build ## five regions on this machine, with a live workload
 demo-down: ## stop the demo
 	@bin/paxosctl dev down
 
-include test/suites.mk
+report: setup build
+	@go build -o bin/ ./test/report
+	@bin/report versions
 
-test-clients: versions build ## pgx's own tests through a follower's gateway, beside a plain server
-	go test -count=1 -timeout 30m -v ./test/clients -clients
+# $(call reported,COMMAND,summary) runs a command that keeps the events of go test in $(RESULTS), prints their summary, and ends as
+# the command did. With totals instead of summary, it prints only the failures and one line of counts.
+RESULTS = bin/results/$@
+reported = rm -rf $(RESULTS) && $(1); status=$$?; bin/report $(2) $$(find $(RESULTS) -name '*.json' 2>/dev/null); exit $$status
+# SUITES runs files of test/suite/plans. Nothing starts after a failure, unless KEEP_GOING=1.
+SUITES = QUORATE_BUILT='$(CURDIR)/bin' bin/report suites -results $(RESULTS) $(if $(KEEP_GOING),-keep-going)
+# $(call parts,FOLDER) is the plans of that folder that PART names, or else all but those that WITHOUT names.
+parts = $(addprefix $(1)/,$(or $(PART),$(filter-out $(WITHOUT),$(basename $(notdir $(sort $(wildcard test/suite/plans/$(1)/*.txt)))))))
 
-# For a trial: POOLS='-pools.kills=3 -pools.statements=1000'.
-test-pools: versions build ## eight drivers and pools through 15 failovers, as a table
-	deploy/setup.sh drivers
-	go -C $(TOOLS) test -count=1 -timeout 60m -v ./pools -pools $(POOLS)
+test: report ## consensus, the central tests of replication, a failover and a transfer, in three minutes
+	@$(call reported,$(SUITES) test,totals)
+	@echo 'Further tests: .ci/run is the gate that every commit must pass, and make test-long PART=NAME runs one of the longer parts.'
 
-# The programs come from conda-forge, Debian, npm and the Go module proxy; see the scripts in test/applications.
-test-applications: versions build ## Gitea, PowerDNS, Zabbix, graphile-worker, DBOS, SpiceDB and a Django service with tenants through failovers
-	go test -count=1 -timeout 60m -v ./test/applications -applications
+test-gate: report ## the other tests beside the code, short clusters, the race detector and a rolling upgrade; needs root
+	@$(call reported,$(SUITES) gate,summary)
+
+test-long: report ## the longer tests of a subject, such as PART=gateway; test/suite/plans/long has the parts; needs root
+	@$(call reported,$(SUITES) $(call parts,long),summary)
+
+test-release: report ## new seeds, mutants and foreign programs, or a part such as PART=applications; see test/suite/plans/release
+	@$(call reported,$(SUITES) -keep-going $(call parts,release),summary)
+
+# On the newest minor release of each; see test/versions/fetch.sh. SHORT=1: the set that make test-long runs.
+VERSIONS ?= 16 17 18 19
+test-versions: report ## SQL, replay, roles and repairs on PostgreSQL 16 to 19
+	@$(call reported,test/versions/run.sh $(RESULTS) $(if $(filter 1,$(SHORT)),short,full) $(VERSIONS),summary)
 
 # Counts, which repeat on a busy machine. test/cost/limits.txt has the limits. make test-release counts the rest of the grid too.
-cost: versions build ## the work of a commit, a schema change, a migration and an idle minute, against its limits
+cost: report ## the work of a commit, a schema change, a migration and an idle minute, against its limits
 	deploy/setup.sh valgrind
 	go run ./test/cost
 
-# What the README and docs/internals/benchmarks.md claim, beside PostgreSQL's own; SHORT=1: only commits, in four minutes.
-bench: setup build ## the figures of docs/internals/benchmarks.md
-	deploy/setup.sh pgbouncer
-	go run ./test/bench
-
-# A leader killed 50 times, also under 100 clients beside PgBouncer; leadership handed over, throughput meanwhile as a plot, the repair of a divergent
-# region beside pg_rewind, and a failover with 10 000 tables; about 45 minutes. SHORT=1: in four, with 5 kills, and the plot goes to bin/.
-KILLS ?= $(if $(filter 1,$(SHORT)),5,50)
-bench-failover: setup build ## failover, transfer and repair times
-	deploy/setup.sh pgbouncer
-	go run ./test/bench -only '^(failover|kept|idlesessions|manytables|availability|repair)$$' -kills $(KILLS) -plot $(if $(filter 1,$(SHORT)),bin,docs)/availability.svg
-
-# How fast a follower applies a backlog, and how far a distant one falls behind. The latter needs root.
-bench-replay: setup build ## replay beside native logical replication; migrations and lag beside a physical standby
-	go run ./test/bench -only '^(replay|migration)$$'
-	deploy/setup.sh iproute2
-	go run ./test/bench -only '^catchup$$'
-
-# Migrations, pg_restore, new databases, roles, temporary tables and REFRESH; SHORT=1: within four minutes. Some of them: BENCH='-cases role'.
-bench-schema: setup build ## schema changes and new databases beside a primary with two standbys
-	go run ./test/bench -only '^schema$$' $(BENCH)
-
-# Bulk statements with 6 million rows, without and with delays between the regions; 100 GB of disk. SHORT=1: 150 000 rows, without delays.
-bench-jobs: setup build ## what bulk statements cost other commits, beside a physical standby
-	go run ./test/bench -only '^($(if $(filter 1,$(SHORT)),,(wan)?)jobs|imports)$$'
-
-# Backups and restores of 1 GB and 10 GB beside pgBackRest; an hour, and 50 GB of disk. SHORT=1: small ones, in four minutes.
-# Other sizes: BENCH='-backup-scales 67 -backup-transactions 200000'.
-bench-backup: setup build ## backups and restores beside pgBackRest
-	deploy/setup.sh pgbackrest
-	go run ./test/bench -only '^backup$$' $(BENCH)
-
-# What the way through the gateway costs, beside a direct connection and PgBouncer.
-bench-gateway: setup build ## the gateway beside a direct connection and PgBouncer
-	deploy/setup.sh pgbouncer
-	go run ./test/bench -only '^gateway$$'
-
-# What the clients of a gateway member get, beside PgBouncer, and what such members cost the others.
-bench-member: setup build ## gateway members beside PgBouncer
-	deploy/setup.sh pgbouncer
-	go run ./test/bench -only '^member$$'
-
-# A backlog, ten consumers and the first copy of 1 GB, beside the replication slots of a plain server.
-bench-slots: setup build ## the cluster's replication slots beside PostgreSQL's
-	go run ./test/bench -only '^slots$$'
-
-# Commits at a light load under BBR and cubic, and a SELECT beside slow flushes of the log; about 9 minutes. SHORT=1: in one, under BBR only.
-bench-tail: setup build ## the slowest commits between distant regions, and reads beside a slow disk; needs root
-	deploy/setup.sh pgbouncer
-	deploy/setup.sh iproute2
-	go run ./test/bench -only '^(tail|flush)$$' $(BENCH)
-
-# With one warehouse, with and without early commits; about 10 minutes, SHORT=1: in four.
-bench-tpcc: setup build ## TPC-C beside quorum commit, and its consistency in every region
-	deploy/setup.sh pgbouncer
-	go -C test/tpcc build -o ../../bin/go-tpc github.com/pingcap/go-tpc/cmd/go-tpc
-	go run ./test/bench -only '^tpcc$$'
-
-# Our consensus beside etcd's raft and hashicorp's, of a module of their own; SHORT=1: in four minutes, ONLY=logs: one part.
-bench-consensus: ## consensus beside two Raft libraries
-	cd $(CONSENSUS) && go build -o ../../bin/bench-consensus . && exec ../../bin/bench-consensus $(if $(ONLY),-only '$(ONLY)')
+# test/bench/run.sh has the parts. SHORT=1: within four minutes. BENCH: flags of the benchmark, such as BENCH='-cases role'.
+bench: setup build ## the figures of docs/internals/benchmarks.md: commits, or a part such as PART=gateway
+	@test/bench/run.sh $(or $(PART),commits) $(BENCH)
 
 lint: ## gofmt, vet, staticcheck, licences, Markdown and go.mod
 	@unformatted=$$(gofmt -l $$(git ls-files '*.go')); test -z "$$unformatted" || { echo "gofmt -w $$unformatted" >&2; exit 1; }
@@ -141,8 +108,8 @@ lint: ## gofmt, vet, staticcheck, licences, Markdown and go.mod
 	go run ./test/licences ./cmd/...
 	go run ./test/markdown
 	go mod tidy -diff
-	cd $(CONSENSUS) && go vet ./... && go mod tidy -diff
-	cd $(TOOLS) && go vet ./... && go mod tidy -diff
+	cd test/consensus && go vet ./... && go mod tidy -diff
+	cd test/tools && go vet ./... && go mod tidy -diff
 
 # Known vulnerabilities that the programs can reach. VULNDB: the directory of a copy of https://vuln.go.dev/vulndb.zip, for
 # machines that do not reach that server.
@@ -162,10 +129,6 @@ explore: ## every order of events of a few replicas
 # test/sim/mutants, in the tables and testdata/mutants.tsv.
 mutants: ## deliberate bugs that the simulator must catch
 	go test ./test/sim/mutants -count=1 -timeout 120m -v -run '^TestMutants$$' -mutants.all -mutants.record
-
-RUNS ?= 20
-recovery: setup build ## three of five regions destroyed under load and recovered, RUNS times
-	go test -count=1 -timeout 0 -v ./test/cluster -run '^TestThreeOfFiveDestroyed$$' -recovery.runs=$(RUNS) -recovery.within=10s
 
 # Random SQL on the leader while it is killed now and then: all regions must be equal afterwards. Prints the seed of what fails.
 HOURS ?= 1

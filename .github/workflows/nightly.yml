@@ -13,7 +13,7 @@ jobs:
       matrix:
         include:
           # A job may take six hours, which is too short for both. No source of packages that the tests use has PostgreSQL 19.
-          - target: test-release WITHOUT=chaos-mutants VERSIONS='16 17 18'
+          - target: test-release WITHOUT=mutants VERSIONS='16 17 18'
           - target: chaos-mutants
           - target: explore
           # These four draw new seeds each night.

@@ -553,7 +553,7 @@ func TestQuorumsThatDoNotGoTogether(t *testing.T) {
 func TestSupervisorOfAnotherProcess(t *testing.T) {
 	dir := os.Getenv("QUORATE_SANDBOX_TEST_DIR")
 	if dir == "" {
-		skip.Because(t, skip.NotAsked, "TestNothingOutlivesAKilledSupervisor runs it as a process")
+		skip.Because(t, skip.Subprocess, "TestNothingOutlivesAKilledSupervisor")
 	}
 	up(t, options(t, dir, 1, WANNone))
 	time.Sleep(time.Hour)

@@ -171,7 +171,7 @@ func TestSlowLinkHoldsUpNobody(t *testing.T) {
 	eventually.True(t, 30*time.Second, "the window shrinks to 1 MiB at 250000 bytes a second", func() bool { return l.follower().WindowBytes <= 1<<20 })
 
 	l.wire.SetRate(0)
-	eventually.True(t, time.Minute, "full rate again", l.caughtUp) // within 5 s: bench-consensus
+	eventually.True(t, time.Minute, "full rate again", l.caughtUp) // within 5 s: make bench PART=consensus
 	w.goesOn(t, "afterwards", before)
 	w.stop()
 	eventually.True(t, time.Minute, "all are equal", func() bool {

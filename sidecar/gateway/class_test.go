@@ -2,5 +2,5 @@ package gateway
 
 import "quorate/test/skip"
 
-// make test runs the tests of this package that start a server. One that takes seconds names the class Long.
+// go test ./... runs the tests of this package that start a server. One that takes seconds names the class Long.
 func init() { skip.Package(skip.Quick) }

@@ -14,7 +14,7 @@ import (
 // code of an error. Both have their default settings.
 func TestAnswers(t *testing.T) {
 	if !*wanted {
-		skip.Because(t, skip.NotAsked, "make test-applications")
+		skip.Because(t, skip.NotAsked, "make test-release PART=applications")
 	}
 	installModules(t)
 	program := buildSpiceDB(t)

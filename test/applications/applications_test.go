@@ -41,7 +41,7 @@ type everybody []*users
 
 func TestApplications(t *testing.T) {
 	if !*wanted {
-		skip.Because(t, skip.NotAsked, "make test-applications")
+		skip.Because(t, skip.NotAsked, "make test-release PART=applications")
 	}
 	programs := fetch(t)
 	c := cluster.Start(t, cluster.Options{Regions: 3, Postgres: countedStatements})

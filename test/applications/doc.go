@@ -1,5 +1,5 @@
 // Package applications runs other people's programs on one cluster: Gitea, PowerDNS, Zabbix and
-// graphile-worker. make test-applications runs it.
+// graphile-worker. make test-release PART=applications runs it.
 //
 // Each program is installed by the steps of its own guide, through a follower's gateway and with a role that
 // is no superuser. Each has a database of its own. Users then work with all programs during a transfer and

@@ -19,7 +19,7 @@ import (
 // TestTenants runs the Django service in tenants/, which has a schema for each tenant, and its tenants in two shards.
 func TestTenants(t *testing.T) {
 	if !*wanted {
-		skip.Because(t, skip.NotAsked, "make test-applications")
+		skip.Because(t, skip.NotAsked, "make test-release PART=applications")
 	}
 	python := fetchWith(t, "./django.sh")
 	c := cluster.Start(t, cluster.Options{Regions: 3, WAN: "global"})

@@ -32,7 +32,7 @@ var newOrdersAMinute = regexp.MustCompile(`(?m)^tpmC: ([\d.]+),`)
 // Then it checks the consistency conditions in every region.
 func (b *bench) tpcc(ctx context.Context) error {
 	if _, err := os.Stat(filepath.Join(b.bin, tpccDriver)); err != nil {
-		return fmt.Errorf("%w: make bench-tpcc builds it", err)
+		return fmt.Errorf("%w: make bench PART=tpcc builds it", err)
 	}
 	dir := filepath.Join(b.dir, "tpcc")
 	peer, err := startQuorumCommit(ctx, filepath.Join(dir, "peer"), b.pgBin, sandbox.WANGlobal, 0, replicas)

@@ -46,7 +46,7 @@ var pgxSetUp = []string{"CREATE EXTENSION hstore", "CREATE EXTENSION ltree", "CR
 
 func TestPgx(t *testing.T) {
 	if !*wanted {
-		skip.Because(t, skip.NotAsked, "make test-clients")
+		skip.Because(t, skip.NotAsked, "make test-release PART=clients")
 	}
 	suite := buildPgx(t)
 

@@ -2,5 +2,5 @@ package core
 
 import "quorate/test/skip"
 
-// These are the clusters of make test.
+// These are the clusters of go test ./... without flags.
 func init() { skip.Package(skip.Quick) }

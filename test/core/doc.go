@@ -1,4 +1,4 @@
-// Package core holds the tests of whole clusters that `make test` runs: four clusters of three
+// Package core holds the tests of whole clusters that `go test ./...` runs: four clusters of three
 // regions, each with real PostgreSQL servers and sidecars, while clients write through the gateways.
 //
 //   - TestFailover kills the leader while commits wait, and cuts off its successor, which is repaired.

@@ -33,7 +33,7 @@ var serverFlag = flag.Bool("kubernetes.server", false, "also test with an API se
 
 func TestAPIServer(t *testing.T) {
 	if skip.Needs(t, "a Kubernetes API server"); !*serverFlag {
-		skip.Because(t, skip.NotAsked, "make test-chart")
+		skip.Because(t, skip.NotAsked, "make test-release PART=chart")
 	}
 	s := startServer(t)
 	t.Run("drawn upgrades", s.drawnUpgrades)

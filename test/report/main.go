@@ -1,21 +1,15 @@
-// Command report runs go test -json for the Makefile, keeps the events in a file, and prints what
-// a person needs of them.
+// Command report runs tests for the Makefile, keeps the events of go test in files, and prints what a person needs of them.
 //
+//	report suites [FLAG…] NAME…
 //	report run FILE COMMAND [ARGUMENT…]
-//	report queue [FLAG…] SUITE…
-//	report measure PROGRAM [ARGUMENT…]
 //	report summary FILE…
 //	report totals FILE…
-//	report changed COMMIT
 //	report versions
 //
-// run prints one line for each package and the whole output of each failed test, as they come,
-// and ends with the command's exit code. queue does the same for the suites of package queue, with
-// a line for each job. measure is for go test -exec, and adds the processor time
-// to a package's line. summary prints the ten slowest tests, the tests that were skipped with a
-// reason that begins with "NOT RUN", those that failed, and how many have passed, failed and been
-// skipped. totals prints only the last two. changed prints the files that differ from a commit. versions prints
-// the versions of Go and of the PostgreSQL that the tests would start.
+// suites runs plans of package suite, and prints a line for each job and the whole output of each failed test. run does the
+// same for one command that prints events, and ends with the command's exit code. summary prints the ten slowest tests, the
+// tests that were skipped with a reason that begins with "NOT RUN", the failed tests, and how many have passed, failed and been
+// skipped. totals prints only the last two. versions prints the versions of Go and of the PostgreSQL that the tests would start.
 package main
 
 import (
@@ -34,18 +28,14 @@ func main() {
 	switch args := os.Args[1:]; {
 	case len(args) >= 3 && args[0] == "run":
 		err = run(os.Stdout, args[1], args[2:])
-	case len(args) >= 2 && args[0] == "queue":
-		err = runQueue(os.Stdout, args[1:])
-	case len(args) >= 2 && args[0] == "measure":
-		err = measure(os.Stdout, args[1:])
-	case len(args) >= 2 && (args[0] == "summary" || args[0] == "totals"):
+	case len(args) >= 1 && args[0] == "suites":
+		err = runSuites(os.Stdout, args[1:])
+	case len(args) >= 1 && (args[0] == "summary" || args[0] == "totals"):
 		err = summarize(os.Stdout, args[1:], args[0] == "summary")
-	case len(args) == 2 && args[0] == "changed":
-		err = printChanged(os.Stdout, args[1])
 	case len(args) == 1 && args[0] == "versions":
 		err = printVersions(os.Stdout)
 	default:
-		fmt.Fprintln(os.Stderr, "usage: report run FILE COMMAND [ARGUMENT…]\n       report queue [FLAG…] SUITE…\n       report measure PROGRAM [ARGUMENT…]\n       report summary|totals FILE…\n       report changed COMMIT\n       report versions")
+		fmt.Fprintln(os.Stderr, "usage: report suites [FLAG…] NAME… | run FILE COMMAND [ARGUMENT…] | summary FILE… | totals FILE… | versions")
 		os.Exit(2)
 	}
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() > 0 {

@@ -21,7 +21,6 @@ func printProgress(out io.Writer, events io.Reader) error {
 		}
 		delete(running, pkg)
 	}
-	spent := map[string]float64{} // processor seconds, by package
 	err := readEvents(events, func(e event) {
 		if running[e.Package] == nil {
 			running[e.Package] = map[string][]byte{}
@@ -31,13 +30,6 @@ func printProgress(out io.Writer, events io.Reader) error {
 		case e.Action == plainText || e.Action == "build-output":
 			fmt.Fprint(out, e.Output)
 		case e.Action == "output" && e.Test == "":
-			if seconds, ok := processorSeconds(e.Output); ok {
-				spent[e.Package] = seconds
-				return
-			}
-			if seconds, ok := spent[e.Package]; ok && strings.Contains(e.Output, "\t"+e.Package+"\t") {
-				e.Output = fmt.Sprintf("%s\t%.1fs of processor time\n", strings.TrimSuffix(e.Output, "\n"), seconds)
-			}
 			if strings.HasPrefix(e.Output, "FAIL\t") {
 				flush(e.Package)
 			}

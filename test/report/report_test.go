@@ -8,9 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
-
-	"quorate/test/queue"
 )
 
 // sample has a test that passes, one that fails, two that are skipped, one that times out, and a
@@ -25,7 +22,6 @@ const sample = `{"Action":"output","Package":"a","Test":"TestGood","Output":"===
 {"Action":"skip","Package":"a","Test":"TestShort"}
 {"Action":"output","Package":"b","Test":"TestBad","Output":"    b_test.go:1: got 1, "}
 {"Action":"output","Package":"a","Output":"PASS\n"}
-{"Action":"output","Package":"a","Output":"processor time: 1.500000 s\n"}
 {"Action":"output","Package":"a","Output":"ok  \ta\t2.5s\n"}
 {"Action":"pass","Package":"a","Elapsed":2.5}
 {"Action":"output","Package":"b","Test":"TestBad","Output":"want 2\n"}
@@ -49,7 +45,7 @@ func write(t *testing.T, name, text string) (path string) {
 }
 
 func TestRun(t *testing.T) {
-	const want = "ok  \ta\t2.5s\t1.5s of processor time\n" +
+	const want = "ok  \ta\t2.5s\n" +
 		"--- FAIL: TestBad (7.00s) in b\n    b_test.go:1: got 1, want 2\n" +
 		"=== NAME  TestHangs\npanic: test timed out after 1m0s\nFAIL\tb\t60s\n" +
 		"c.go:1: undefined: x\na line that is no event\n" +
@@ -83,37 +79,5 @@ func TestSummary(t *testing.T) {
 	var out strings.Builder
 	if err := summarize(&out, []string{write(t, "quick.json", quick.String()), write(t, "units.json", sample)}, true); err != nil || out.String() != want {
 		t.Errorf("printed:\n%s\nwant:\n%s\n%v", &out, want, err)
-	}
-}
-
-func TestSummaryNamesWhatAQueueHasNotRun(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "queue.json")
-	left := []queue.Job{{Package: "./snapshot", Tests: []string{"TestA", "TestB"}}, {Suite: queue.Suite{Command: []string{"make", "step-raft"}}}}
-	outcomes := []outcome{
-		{job: queue.Job{Package: "./tick", Tests: []string{"TestEnded", "TestLost"}}, err: errors.New("killed"), tests: map[string]time.Duration{"TestEnded": 0}},
-		{job: queue.Job{Suite: queue.Suite{Command: []string{"true"}}}},
-	}
-	if err := writeMissing(file, left, outcomes); err != nil {
-		t.Fatal(err)
-	}
-	const want = `the slowest of 1 tests:
-     0.0s  quorate/tick TestLost
-NOT RUN quorate/snapshot TestA (queue): the time limit was reached
-NOT RUN quorate/snapshot TestB (queue): the time limit was reached
-NOT RUN make step-raft (queue): the time limit was reached
-FAILED quorate/tick TestLost (queue)
-0 passed, 1 failed, 3 skipped; the time limit has left out 3
-`
-	var out strings.Builder
-	if err := summarize(&out, []string{file}, true); err != nil || out.String() != want {
-		t.Errorf("printed:\n%s\nwant:\n%s\n%v", &out, want, err)
-	}
-}
-
-func TestMeasureKeepsTheExitCode(t *testing.T) {
-	var out strings.Builder
-	exit, failed := errors.AsType[*exec.ExitError](measure(&out, []string{"sh", "-c", "exit 3"}))
-	if _, measured := processorSeconds(out.String()); !measured || !failed || exit.ExitCode() != 3 {
-		t.Errorf("printed %q, and ended with %v", &out, exit)
 	}
 }

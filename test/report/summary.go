@@ -8,19 +8,17 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"quorate/test/skip"
 )
 
 // notRun begins the reason of a test that is skipped because the machine lacks something.
 const notRun = "NOT RUN"
 
-// noTime follows notRun if a queue has reached its time limit before the test.
-const noTime = ": the time limit was reached"
-
 // summary collects the outcomes of the tests of several files.
 type summary struct {
 	ended    []event // ended has the last event of each top-level test that ran.
 	notRun   []string
-	late     int // late counts the lines of notRun whose reason is noTime.
 	failures []string
 	outcomes map[string]string // outcomes has the action that counts for each top-level test.
 }
@@ -43,11 +41,7 @@ func summarize(out io.Writer, paths []string, detailed bool) error {
 	for _, action := range s.outcomes {
 		count[action]++
 	}
-	totals := fmt.Sprintf("%d passed, %d failed, %d skipped", count["pass"], count["fail"], count["skip"])
-	if s.late > 0 {
-		totals += fmt.Sprintf("; the time limit has left out %d", s.late)
-	}
-	_, err := fmt.Fprintln(out, totals)
+	_, err := fmt.Fprintf(out, "%d passed, %d failed, %d skipped\n", count["pass"], count["fail"], count["skip"])
 	return err
 }
 
@@ -84,11 +78,8 @@ func (s *summary) add(path string) error {
 				reasons[name] = strings.TrimSpace(reason)
 			}
 		case "skip":
-			if reason, found := reasons[name]; found {
+			if reason, found := reasons[name]; found && !strings.Contains(reason, string(skip.EarlierFailure)) {
 				s.notRun = append(s.notRun, notRun+" "+name+reason)
-				if reason == noTime {
-					s.late++
-				}
 			}
 		case "fail":
 			s.failures = append(s.failures, "FAILED "+name)

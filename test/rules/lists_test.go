@@ -2,7 +2,7 @@ package rules
 
 import (
 	"io/fs"
-	"regexp"
+	"path"
 	"strings"
 	"testing"
 )
@@ -42,22 +42,17 @@ func TestIndexHasEveryFolder(t *testing.T) {
 	}
 }
 
-func TestEveryTargetIsInAWorkflowOrExplained(t *testing.T) {
-	_, explained, _ := strings.Cut(read(t, "CONTRIBUTING.md"), "\n### Targets in no workflow\n")
-	explained, _, _ = strings.Cut(explained, "\n#")
-	workflows := read(t, ".ci/run", ".github/workflows/*.yml")
-	targets := regexp.MustCompile(`(?m)^([a-z-]+):.* ## `).FindAllStringSubmatch(read(t, "Makefile")+read(t, "test/suites.mk"), -1)
-	if len(targets) == 0 {
-		t.Fatal("the Makefile has no target with a line of help")
+// The workflow runs the parts of make test-long side by side, so it has to list them.
+func TestWorkflowHasEveryPart(t *testing.T) {
+	plans, err := fs.Glob(repository(t), "test/suite/plans/long/*.txt")
+	if err != nil || len(plans) == 0 {
+		t.Fatalf("no part is found: %v", err)
 	}
-	for _, match := range targets {
-		target := match[1]
-		runs := regexp.MustCompile(`(?m)^[^#\n]*\b(make|target:) ` + target + `([ ;,]|$)`).MatchString(workflows)
-		switch listed := strings.Contains(explained, "`"+target+"`"); {
-		case !runs && !listed:
-			t.Errorf("no workflow runs make %s: add it to one, or to \"Targets in no workflow\" in CONTRIBUTING.md", target)
-		case runs && listed:
-			t.Errorf("a workflow runs make %s, and CONTRIBUTING.md says that none does", target)
-		}
+	var parts []string
+	for _, plan := range plans {
+		parts = append(parts, strings.TrimSuffix(path.Base(plan), ".txt"))
+	}
+	if want := "part: [" + strings.Join(parts, ", ") + "]"; !strings.Contains(read(t, ".github/workflows/ci.yml"), want) {
+		t.Errorf(".github/workflows/ci.yml lacks the line %s", want)
 	}
 }

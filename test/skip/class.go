@@ -13,12 +13,12 @@ import (
 // Class decides which runs include a test. A unit test has no class, and is part of every run of its package.
 type Class string
 
-// The classes. Package queue finds them in the sources by these names.
+// The classes. The plans of package suite say which command runs a test.
 const (
-	Quick     Class = "quick"     // go test ./... and make test run these.
-	Long      Class = "long"      // make test-long and the gate run these.
-	Generated Class = "generated" // make test-generated and the gate run the brief forms of these.
-	Heavy     Class = "heavy"     // The gate runs one of these clusters in turn, and make test-release runs all.
+	Quick     Class = "quick"     // go test ./... runs these.
+	Long      Class = "long"      // These start servers or clusters.
+	Generated Class = "generated" // These draw their inputs, and only a few unless the run includes Release.
+	Heavy     Class = "heavy"     // These clusters have much data or many regions.
 	Release   Class = "release"   // Only make test-release runs these.
 )
 
@@ -26,6 +26,9 @@ var allClasses = []Class{Quick, Long, Generated, Heavy, Release}
 
 // ClassesVariable is the environment variable that lists the classes of a run, separated by commas, or says "all".
 const ClassesVariable = "QUORATE_TESTS"
+
+// FailedVariable is the environment variable that names a file. Once that file exists, no test that has a class starts.
+const FailedVariable = "QUORATE_TESTS_FAILED"
 
 var (
 	packageClass = Long
@@ -54,15 +57,18 @@ func Needs(t testing.TB, what string) {
 func Package(class Class) { packageClass = class }
 
 // Runs reports whether this run includes a class. The flags must have been parsed.
-func Runs(class Class) bool { return currentRun().includes(class) }
+func Runs(class Class) bool { return slices.Contains(currentRun(), class) }
 
 // Brief reports whether a test that generates its inputs should take only a few. It is false in runs that include Release.
-func Brief() bool { return testing.Short() || !slices.Contains(currentRun().classes, Release) }
+func Brief() bool { return testing.Short() || !Runs(Release) }
 
 func skipUnlessRun(t testing.TB, class Class, why string) {
 	t.Helper()
 	if !Runs(class) {
 		t.Skipf("%sits class is %s: name it with -run, or set %s=%[2]s", why, class, ClassesVariable)
+	}
+	if _, err := os.Stat(os.Getenv(FailedVariable)); err == nil {
+		Because(t, EarlierFailure, "in another job")
 	}
 }
 
@@ -71,46 +77,39 @@ func topLevelName(t testing.TB) string {
 	return name
 }
 
-// run is what the caller of a test program has asked for.
-type run struct {
-	classes []Class
-	byName  bool // byName is true if a flag such as -run chooses the tests. Their classes do not matter then.
-}
-
-func (r run) includes(class Class) bool { return r.byName || slices.Contains(r.classes, class) }
-
-var currentRun = sync.OnceValue(func() run {
+// currentRun returns the classes that the caller of a test program has asked for.
+var currentRun = sync.OnceValue(func() []Class {
 	var flags []string
 	flag.Visit(func(f *flag.Flag) {
 		if f.Value.String() != "" {
 			flags = append(flags, f.Name)
 		}
 	})
-	r, err := parseRun(os.Getenv(ClassesVariable), flags)
+	classes, err := parseRun(os.Getenv(ClassesVariable), flags)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(2)
 	}
-	return r
+	return classes
 })
 
 // parseRun reads the value of ClassesVariable, and the names of the flags that were given. Without the variable a run is
 // quick, unless it chooses tests by name or has a flag of the package's own, such as a seed.
-func parseRun(variable string, flags []string) (run, error) {
-	r := run{byName: slices.ContainsFunc(flags, func(name string) bool { return name == "test.run" || name == "test.bench" || name == "test.fuzz" })}
-	ownFlag := slices.ContainsFunc(flags, func(name string) bool { return !strings.HasPrefix(name, "test.") })
-	switch {
-	case variable == "all", variable == "" && (r.byName || ownFlag):
-		r.classes = allClasses
-	case variable == "":
-		r.classes = []Class{Quick}
-	default:
-		for name := range strings.SplitSeq(variable, ",") {
-			if !slices.Contains(allClasses, Class(name)) {
-				return run{}, fmt.Errorf("%s=%s: there is no class %q; write all, or some of %v with commas between them", ClassesVariable, variable, name, allClasses)
-			}
-			r.classes = append(r.classes, Class(name))
-		}
+func parseRun(variable string, flags []string) (classes []Class, err error) {
+	chooses := func(name string) bool {
+		return name == "test.run" || name == "test.bench" || name == "test.fuzz" || !strings.HasPrefix(name, "test.")
 	}
-	return r, nil
+	switch {
+	case variable == "all", variable == "" && slices.ContainsFunc(flags, chooses):
+		return allClasses, nil
+	case variable == "":
+		return []Class{Quick}, nil
+	}
+	for name := range strings.SplitSeq(variable, ",") {
+		if !slices.Contains(allClasses, Class(name)) {
+			return nil, fmt.Errorf("%s=%s: there is no class %q; write all, or some of %v with commas between them", ClassesVariable, variable, name, allClasses)
+		}
+		classes = append(classes, Class(name))
+	}
+	return classes, nil
 }

@@ -2,7 +2,6 @@ package skip
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -17,17 +16,16 @@ func TestClassesOfARun(t *testing.T) {
 		{"", "parity.seed", all},
 		{"all", "", all},
 		{"long,heavy", "parity.seed", "[long heavy]"},
-		{"long", "test.run", all},
+		{"long", "test.run", "[long]"},
 	} {
-		r, err := parseRun(c.variable, strings.Fields(c.flags))
-		included := slices.DeleteFunc(slices.Clone(allClasses), func(class Class) bool { return !r.includes(class) })
+		included, err := parseRun(c.variable, strings.Fields(c.flags))
 		if got := fmt.Sprint(included); err != nil || got != c.want {
 			t.Errorf("%q with the flags %q includes %s, %v; want %s", c.variable, c.flags, got, err, c.want)
 		}
 	}
 	for _, variable := range []string{"lnog", "long,", "quick long"} {
-		if r, err := parseRun(variable, nil); err == nil {
-			t.Errorf("%q is taken for %v", variable, r.classes)
+		if classes, err := parseRun(variable, nil); err == nil {
+			t.Errorf("%q is taken for %v", variable, classes)
 		}
 	}
 }

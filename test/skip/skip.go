@@ -16,6 +16,7 @@ type Reason string
 // The reasons. Those that allowedInCI lacks are faults of the machine that runs CI.
 const (
 	NotAsked       Reason = "it runs only on request"
+	Subprocess     Reason = "another test runs it as a process"
 	OtherVersion   Reason = "it is about another version of PostgreSQL"
 	EarlierFailure Reason = "an earlier test has failed"
 	NoThirdParty   Reason = "an extension from outside PostgreSQL is missing"
@@ -29,7 +30,8 @@ const (
 
 var allowedInCI = map[Reason]bool{
 	NotAsked:       true, // The detail names the target or the flag that runs it.
-	OtherVersion:   true, // The job "versions" has the others.
+	Subprocess:     true, // The detail names that test.
+	OtherVersion:   true, // The part "versions" has the others.
 	EarlierFailure: true, // The run has failed already.
 	NoThirdParty:   true, // Only some targets install pg_cron, PostGIS or pgvector, and not for every version.
 	NoServerOption: true, // conda-forge builds PostgreSQL 16 without ICU and lz4.

@@ -1,4 +1,4 @@
-// The driver of make bench-tpcc, in a module of its own for the sake of its dependencies.
+// The driver of make bench PART=tpcc, in a module of its own for the sake of its dependencies.
 module quorate/test/tpcc
 
 go 1.27.0

@@ -1,5 +1,5 @@
 // Package pools takes real drivers and connection pools through many failovers while they are busy, and
-// counts what their programs are told and which sessions end: make test-pools.
+// counts what their programs are told and which sessions end: make test-release PART=pools.
 //
 // Each kind of client runs four times: with single statements and with transactions, and under the values
 // safe and always of quorate.keep_session. A client is a small program that uses its library with the

@@ -32,7 +32,7 @@ const createTable = `CREATE TABLE written (
 
 func TestPools(t *testing.T) {
 	if !*wanted {
-		skip.Because(t, skip.NotAsked, "make test-pools")
+		skip.Because(t, skip.NotAsked, "make test-release PART=pools")
 	}
 	kinds := allKinds(t)
 	c := cluster.Start(t, cluster.Options{Regions: 4, Gateways: []string{"r4"}, WAN: sandbox.WANGlobal})
