@@ -11,6 +11,7 @@
 //   - A move, a reading and a recovery exclude each other.
 //   - A request that is cancelled before a server has any of it is never forwarded. It fails as soon as the
 //     client has the answers to all earlier ones, whatever else the session waits for.
+//   - The rest of a request never waits for an answer that the server can give only when it has that rest.
 //   - One goroutine at a time writes to the client.
 //   - Every reason to wait has a transition that ends it. In a session that has ended nothing begins, and nothing
 //     waits but for that goroutine.

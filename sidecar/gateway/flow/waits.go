@@ -20,9 +20,10 @@ func (s *State) MayHear() bool { return !s.delivering }
 // MayTell reports whether the gateway can say something of its own to the client now, or never will.
 func (s *State) MayTell(at Position) bool { return !s.delivering && (!at.MidMessage || s.ended) }
 
-// LevelIsSettled reports whether no request that may change the level of reading still runs, as far as waiting helps.
+// LevelIsSettled reports whether no request that may change the level of reading still runs, as far as waiting helps. It does not help
+// while the server has a part of a request: the goroutine that waits is the one that forwards the rest.
 func (s *State) LevelIsSettled(at Position) bool {
-	return s.ended || !at.Answering && !s.delivering && (at.Failed || at.Due || at.Quiet)
+	return s.ended || at.Partial || !at.Answering && !s.delivering && (at.Failed || at.Due || at.Quiet)
 }
 
 // MayUseTurn reports whether the gateway can use a turn for notifications, if it has one.

@@ -10,6 +10,8 @@
 //
 //   - In doubt, a request waits. A name that the Map lacks, and SQL that the text does not show, may reach every shard. A name
 //     without its schema stands for all its namesakes until the server has told the search path.
+//   - A server that has a part of a request cannot tell the search path. So a request that arrives in pieces has it asked for
+//     before the first one, unless the question could take a snapshot too early.
 //   - In doubt, no statement is refused. If a name may stand for several objects, each of them must give a reason.
 //   - A foreign key's own check is neither a read nor a lock.
 //

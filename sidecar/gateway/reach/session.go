@@ -89,6 +89,7 @@ type pass struct {
 	mayAsk   bool
 	begun    bool // a statement has been read
 	moved    bool // one may change the path, so that a question before them is of no use to later ones
+	awaits   bool // the messages end within a request, whose rest may run any statement
 	offence  offence
 	assuming bool // the server does not get the messages yet
 }
@@ -116,7 +117,14 @@ func (s *Session) Plan(world World, messages iter.Seq[tracker.Message]) Plan {
 	at := s.standing
 	p := pass{Session: s, world: world, at: &at, assuming: true, mayAsk: !at.block || at.snapshot}
 	for m := range messages {
-		p.message(m)
+		if m.Unfinished {
+			p.unfinished(m)
+		} else {
+			p.message(m)
+		}
+	}
+	if p.awaits && p.mayAsk && !p.moved { // a server that has a part of a request takes no question, so this is the last moment for one
+		p.plan.Names, p.plan.Asks = true, p.plan.Asks || !s.knows(world)
 	}
 	if at.keepsSnapshot() && !at.block && !s.standing.snapshot { // without a Sync, later requests continue the transaction
 		p.plan.Repeatable, p.plan.All = true, true
@@ -125,6 +133,11 @@ func (s *Session) Plan(world World, messages iter.Seq[tracker.Message]) Plan {
 	slices.Sort(p.plan.Logs)
 	p.plan.Logs = slices.Compact(p.plan.Logs)
 	return p.plan
+}
+
+// knows reports whether the answer to Question would tell nothing new.
+func (s *Session) knows(world World) bool {
+	return s.standing.path.known && s.pathOf == world.Map && (s.standing.usual.known || s.standing.block)
 }
 
 // Sent takes a message that the server gets. It returns the ErrorResponse that the client gets instead of its result; nil: none.
@@ -156,6 +169,7 @@ func (s *Session) Learn(world World, rows [][]string) {
 func (p *pass) message(m tracker.Message) {
 	first, rest, _ := bytes.Cut(m.Body, []byte{0})
 	second, _, _ := bytes.Cut(rest, []byte{0})
+	p.awaits = m.Kind == pgwire.Parse || p.awaits && m.Kind != pgwire.Sync && m.Kind != pgwire.Query
 	switch m.Kind {
 	case pgwire.Query:
 		p.run(p.works(first, m.Cut))
@@ -178,6 +192,38 @@ func (p *pass) message(m tracker.Message) {
 	case pgwire.Sync:
 		p.at.endRequest()
 	}
+}
+
+// unfinished takes the beginning of a message. Its statements are planned with its last byte, before which the server runs none.
+func (p *pass) unfinished(m tracker.Message) {
+	if m.Kind != pgwire.Query && m.Kind != pgwire.Parse && m.Kind != pgwire.Bind {
+		return
+	}
+	p.awaits = true
+	// In a block without a snapshot, the question may take one only if the first statement would.
+	if !p.mayAsk && !p.begun && p.takesSnapshot(m) {
+		p.plan.Names = true
+		if !p.knows(p.world) {
+			p.begin(&sqltext.Work{Snapshot: true})
+		}
+	}
+}
+
+// takesSnapshot reports whether the beginning of a message shows that its first statement takes one.
+func (p *pass) takesSnapshot(m tracker.Message) bool {
+	text := m.Body
+	if m.Kind != pgwire.Query {
+		_, text, _ = bytes.Cut(text, []byte{0})
+	}
+	text, _, whole := bytes.Cut(text, []byte{0})
+	var works []sqltext.Work
+	switch {
+	case m.Kind != pgwire.Bind: // the last word may be a part of another one
+		works = sqltext.Works(p.client.Readable(text[:bytes.LastIndexAny(text, " \t\r\n")+1]))
+	case whole:
+		works = p.statement(sqltext.PreparedOf(string(text)), text)
+	}
+	return len(works) > 0 && works[0].Snapshot
 }
 
 func (s *Session) works(text []byte, cut bool) []sqltext.Work {

@@ -8,11 +8,13 @@ import (
 	"quorate/sidecar/postgres/pgwire"
 )
 
-// Message is a whole message of the client. Of a Bind, the body may have only the names.
+// Message is a message of the client. Of a Bind, the body may have only the names.
 type Message struct {
 	Kind byte
 	Body []byte
 	Cut  bool // it is too long to be read
+
+	Unfinished bool // the client has sent only its beginning so far; a Guard gets no such message
 }
 
 // Guard sees each message that the server gets. It returns the ErrorResponse that a Query or a Bind gets instead of its result;
@@ -25,7 +27,7 @@ func (t *Tracker) UseGuard(guard Guard) {
 	t.UseScreen(nil)
 }
 
-// Ahead yields the messages that end within b, which the client sends next.
+// Ahead yields the messages that end within b, which the client sends next, and then the one that only begins there.
 func (t *Tracker) Ahead(b []byte) iter.Seq[Message] {
 	return func(yield func(Message) bool) {
 		in, b := &t.up, b
@@ -33,17 +35,23 @@ func (t *Tracker) Ahead(b []byte) iter.Seq[Message] {
 		case in.have < headerBytes && in.have > 0:
 			b = slices.Concat(in.header[:in.have], b)
 		case in.have == 0:
-		case in.left > len(b) || !yield(Message{in.header[0], slices.Concat(in.body, b[:in.left]), in.cut}):
+		case in.left > len(b) || !yield(Message{Kind: in.header[0], Body: slices.Concat(in.body, b[:in.left]), Cut: in.cut}):
 			return
 		default:
 			b = b[in.left:]
 		}
 		for len(b) >= headerBytes && pgwire.ServerAccepts(b[:headerBytes]) {
 			size := pgwire.MessageBytes(b)
-			if size > len(b) || !yield(Message{Kind: b[0], Body: b[headerBytes:size]}) {
+			if size > len(b) {
+				break
+			}
+			if !yield(Message{Kind: b[0], Body: b[headerBytes:size]}) {
 				return
 			}
 			b = b[size:]
+		}
+		if len(b) > 0 {
+			yield(Message{Kind: b[0], Body: b[min(headerBytes, len(b)):], Unfinished: true})
 		}
 	}
 }

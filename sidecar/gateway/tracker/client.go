@@ -147,7 +147,7 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 		}
 	}
 	if t.guard != nil {
-		if refused := t.guard(Message{kind, body, cut}); refused != nil && t.requests.sent != before {
+		if refused := t.guard(Message{Kind: kind, Body: body, Cut: cut}); refused != nil && t.requests.sent != before {
 			t.refuse(kind, refused)
 		}
 	}
