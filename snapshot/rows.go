@@ -229,7 +229,7 @@ func (r *Rows) In(id entry.Database) *Rows {
 // number. A *replay.UnfitError means that the tables differ.
 func (r *Rows) Copy(_ context.Context, q replay.RowsQuery, w io.Writer) (int64, error) {
 	n, err := r.copy(q, w)
-	if status.Code(err) == codes.OutOfRange {
+	if code := status.Code(err); code == codes.OutOfRange || code == codes.NotFound { // NotFound: it lacks the database
 		err = &replay.UnfitError{Why: "at the source " + status.Convert(err).Message()}
 	}
 	if err != nil {
@@ -239,10 +239,6 @@ func (r *Rows) Copy(_ context.Context, q replay.RowsQuery, w io.Writer) (int64, 
 }
 
 func (r *Rows) copy(q replay.RowsQuery, w io.Writer) (int64, error) {
-	// A source of an earlier version would answer from the first database.
-	if r.database != 0 && !slices.ContainsFunc(r.Further, func(d FurtherDatabase) bool { return d.ID == r.database }) {
-		return 0, &replay.UnfitError{Why: fmt.Sprintf("the source has no database %s", r.database)}
-	}
 	err := r.stream.Send(&snapshotpb.RowsRequest{Database: uint64(r.database), Table: &snapshotpb.Name{Schema: q.Schema, Name: q.Table}, Columns: q.Columns, Key: q.Key, Values: q.Values})
 	if err != nil && !errors.Is(err, io.EOF) {
 		return 0, err

@@ -7,20 +7,14 @@ import (
 	"sync"
 	"time"
 
-	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/readbuffer"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/tracker"
 )
 
-const (
-	// freezeAfter replaces stepFreeze where the leader is too old to send that. Such a region usually waits
-	// for silentMax.
-	freezeAfter = localserver.SilentMax - 200*time.Millisecond
-	// committedWithin is how long the answer to a COMMIT may take to arrive when another region leads.
-	committedWithin = time.Second
-)
+// committedWithin is how long the answer to a COMMIT may take to arrive when another region leads.
+const committedWithin = time.Second
 
 var (
 	errOverdue  = errors.New("its transaction did not end in time")
@@ -68,42 +62,29 @@ func (s *session) holdWhileLed(ctx context.Context, leader routing.Leadership, s
 	defer cancel()
 	watching.Go(func() {
 		defer cancel()
-		freeze := time.NewTimer(freezeAfter)
-		defer freeze.Stop()
-		if s.server().Freezes {
-			freeze.Stop()
-		}
-		for {
-			select {
-			case <-freeze.C:
-				s.freeze(false)
-			case <-leader.Ctx.Done():
-				if s.freeze(true) {
-					freeze.Reset(committedWithin)
-					select {
-					case <-freeze.C:
-					case <-ctx.Done():
-					}
+		select {
+		case <-leader.Ctx.Done():
+			if s.freeze() {
+				select {
+				case <-time.After(committedWithin):
+				case <-ctx.Done():
 				}
-				return
-			case <-stay:
-				return
-			case <-ctx.Done():
-				return
 			}
+		case <-stay:
+		case <-ctx.Done():
 		}
 	})
 	return s.hold(ctx)
 }
 
-// freeze keeps what the client sends from a transaction that has not written, and, if another region
-// leads, its answers from the client. It reports whether the transaction has written.
-func (s *session) freeze(superseded bool) (written bool) {
+// freeze follows the start of another region's leadership. It keeps what the client sends from a transaction that has not
+// written, and that transaction's answers from the client. It reports whether the transaction has written.
+func (s *session) freeze() (written bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.flow.Freeze()
 	written = s.track.Transaction() != ""
-	if superseded && !written && !s.track.Idle() {
+	if !written && !s.track.Idle() {
 		s.endLocked(s.overdue())
 	}
 	return written

@@ -545,7 +545,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "open transactions outlive the leader",
 		breaks: "a transaction goes on with its locks in a region that leads no longer",
 		edits: []edit{
-			{"sidecar/gateway/hold.go", "\t\t\tcase <-leader.Ctx.Done():\n", "\t\t\tcase <-leader.Ctx.Done():\n\t\t\t\tif ON {\n\t\t\t\t\t<-ctx.Done()\n\t\t\t\t\treturn\n\t\t\t\t}\n"},
+			{"sidecar/gateway/hold.go", "\t\tcase <-leader.Ctx.Done():\n", "\t\tcase <-leader.Ctx.Done():\n\t\t\tif ON {\n\t\t\t\t<-ctx.Done()\n\t\t\t\treturn\n\t\t\t}\n"},
 			{"sidecar/gateway/notice.go", "\t\ts.flow.Freeze()\n", "\t\tif !ON {\n\t\t\ts.flow.Freeze()\n\t\t}\n"},
 		},
 		tests: []string{"sidecar/gateway TestGateway/moves_whole/open_transactions"},

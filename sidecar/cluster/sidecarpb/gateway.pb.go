@@ -891,7 +891,7 @@ type Opened struct {
 	Process       uint32                 `protobuf:"varint,2,opt,name=process,proto3" json:"process,omitempty"`
 	Secret        []byte                 `protobuf:"bytes,3,opt,name=secret,proto3" json:"secret,omitempty"`
 	Place         *Place                 `protobuf:"bytes,4,opt,name=place,proto3" json:"place,omitempty"`
-	Freezes       bool                   `protobuf:"varint,5,opt,name=freezes,proto3" json:"freezes,omitempty"` // the region sends STEP_FREEZE before it hands over
+	Freezes       bool                   `protobuf:"varint,5,opt,name=freezes,proto3" json:"freezes,omitempty"` // always true; a gateway of release 0.10 otherwise does not wait for STEP_FREEZE
 	Noticed       bool                   `protobuf:"varint,6,opt,name=noticed,proto3" json:"noticed,omitempty"` // the next message is a notice, which is to be obeyed before the client sends anything
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -121,7 +121,7 @@ type session struct {
 }
 
 func (h *Server) newSession(conn net.Conn, tag entry.Tag) *session {
-	b := &session{Conn: conn, Region: h.region, Freezes: true, tag: tag, commits: &commitWatch{leaders: h.leaders}}
+	b := &session{Conn: conn, Region: h.region, tag: tag, commits: &commitWatch{leaders: h.leaders}}
 	b.Commits = b.commits.read
 	b.Notices = func(follow routing.NoticeFunc) func() { return h.clients.add(follow, b.Place, b.Key.Process) }
 	return b

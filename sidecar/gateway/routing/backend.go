@@ -52,7 +52,6 @@ type Backend struct {
 	Key      pgwire.CancelKey // by which the server cancels
 	Place    Place            // where the session belongs; of one that writes
 	Greeting []byte           // ParameterStatus and notices, of the server and of its region; see ClientGreeting
-	Freezes  bool             // the region sends StepFreeze before it hands over; older ones do not
 
 	Renumbered bool // types that the client was told of have other numbers here
 

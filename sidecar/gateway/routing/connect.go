@@ -34,9 +34,6 @@ func isNoRefusal(err error) bool {
 // locate continues a new session in the region that leads its shard, which is known when
 // the server has been asked.
 func (r *Router) locate(ctx context.Context, o Request, b *Backend, leader Leadership, proof *Proof) (*Backend, Leadership, error) {
-	if b.Place == (Place{}) {
-		b.Place = o.Place // an older sidecar has not said it
-	}
 	shard, ok := r.Leaders.ShardOf(b.Place)
 	if !ok {
 		b.Close()

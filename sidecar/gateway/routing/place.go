@@ -115,7 +115,7 @@ func PlaceOf(conn io.ReadWriter) (p Place, reported []byte, err error) {
 // Encode returns the place as sidecars send it.
 func (p Place) Encode() *sidecarpb.Place { return &sidecarpb.Place{Shard: p.Shard, Schema: p.Schema} }
 
-// DecodePlace returns the zero value for what an older sidecar leaves out.
+// DecodePlace is the inverse of Encode.
 func DecodePlace(p *sidecarpb.Place) Place { return Place{Shard: p.GetShard(), Schema: p.GetSchema()} }
 
 // unknownShard refuses a session that names a shard which does not exist.

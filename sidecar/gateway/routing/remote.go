@@ -101,7 +101,7 @@ func (a *remoteAttempt) Login(ctx context.Context, proof *Proof) (*Backend, erro
 	}
 	return &Backend{
 		Conn: conn, Region: a.region, Greeting: opened.Greeting,
-		Key: pgwire.CancelKey{Process: opened.Process, Secret: string(opened.Secret)}, Place: DecodePlace(opened.Place), Freezes: opened.Freezes,
+		Key: pgwire.CancelKey{Process: opened.Process, Secret: string(opened.Secret)}, Place: DecodePlace(opened.Place),
 		Notices: conn.notify, Commits: func([]byte) bool { return conn.unconfirmed },
 	}, nil
 }

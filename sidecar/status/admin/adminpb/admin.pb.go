@@ -1022,7 +1022,7 @@ type LogReadRequest struct {
 	Changes       bool                   `protobuf:"varint,3,opt,name=changes,proto3" json:"changes,omitempty"`                // with every row
 	Follow        bool                   `protobuf:"varint,4,opt,name=follow,proto3" json:"follow,omitempty"`                  // wait for more at the end
 	Shard         string                 `protobuf:"bytes,5,opt,name=shard,proto3" json:"shard,omitempty"`                     // whose log; empty: main
-	InParts       bool                   `protobuf:"varint,6,opt,name=in_parts,json=inParts,proto3" json:"in_parts,omitempty"` // the client understands LogEntry.more
+	InParts       bool                   `protobuf:"varint,6,opt,name=in_parts,json=inParts,proto3" json:"in_parts,omitempty"` // always true; a sidecar of release 0.10 otherwise refuses an entry that needs LogEntry.more
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

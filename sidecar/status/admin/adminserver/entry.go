@@ -1,8 +1,6 @@
 package adminserver
 
 import (
-	"fmt"
-
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"quorate/sidecar/status/admin"
@@ -35,20 +33,17 @@ func entryToProto(e admin.LogEntry) *adminpb.LogEntry {
 	return p
 }
 
-// changesBytesMax is how many bytes of changes one message has, unless a single row is larger. An earlier paxosctl takes no more.
+// changesBytesMax is how many bytes of changes one message has, unless a single row is larger.
 const changesBytesMax = 4 << 20
 
-// sendEntry sends an entry in as many messages as its changes need. inParts says that the client can take more than one.
-func sendEntry(e admin.LogEntry, inParts bool, send func(*adminpb.LogEntry) error) error {
+// sendEntry sends an entry in as many messages as its changes need.
+func sendEntry(e admin.LogEntry, send func(*adminpb.LogEntry) error) error {
 	part, size := entryToProto(e), 0
 	if e.Changes == nil {
 		return send(part)
 	}
 	err := e.Changes(func(line string) error {
 		if size > 0 && size+len(line) > changesBytesMax {
-			if !inParts {
-				return fmt.Errorf("slot %d has more changes than this paxosctl can print: use that of the sidecar's version", e.Slot)
-			}
 			part.More = true
 			if err := send(part); err != nil {
 				return err

@@ -83,7 +83,7 @@ func (s *service) LogRead(r *adminpb.LogReadRequest, stream grpc.ServerStreaming
 			if left > 0 {
 				left--
 			}
-			return sendEntry(e, r.GetInParts(), stream.Send)
+			return sendEntry(e, stream.Send)
 		})
 		if err != nil {
 			return rpcError(err)
