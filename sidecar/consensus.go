@@ -13,6 +13,7 @@ import (
 	"quorate/paxosgroup/runner"
 	"quorate/replication/catalog"
 	"quorate/sidecar/cluster"
+	"quorate/sidecar/cluster/upgrade"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/host/link"
 	"quorate/sidecar/postgres/pgserver"
@@ -84,7 +85,7 @@ func (c *consensus) open(p *process, first paxosgroup.Membership, shards *shard.
 		},
 		Credentials: p.access.Peers(), Vouch: p.access.Replica,
 		Life: r.life, Meet: r.lives.Meet, LeaseDuration: r.timings.LeaseDuration,
-		LogLevelMax: catalog.LevelMax, Admit: p.back.regions.NewDoor(r.id.ClusterID).Admit,
+		LogLevelMax: catalog.LevelMax, Admit: upgrade.Admit,
 		Flushed: r.flushed, Heard: r.lives.Heard, HeardOf: r.lives.HeardOf,
 		Met: func(by paxosgroup.ReplicaID) {
 			c.doubt.Confirm(by)

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"go.yaml.in/yaml/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	grpccredentials "google.golang.org/grpc/credentials"
@@ -189,9 +188,7 @@ func (j *joiner) learn(reply *sidecarpb.EnrollReply) error {
 	if err != nil || !record.Stays(j.region) {
 		return fmt.Errorf("the cluster's answer cannot be read: install the version that it runs (%v)", err)
 	}
-	if j.inherited, err = withEnforcement(reply.Settings, record); err != nil {
-		return fmt.Errorf("the cluster's settings cannot be read: %w", err)
-	}
+	j.inherited = reply.Settings
 	j.cluster, j.routes = reply.Cluster, map[string]string{}
 	j.transactionID = reply.TransactionId
 	j.kind, j.address = record.Region(j.region).Kind, record.Region(j.region).Peer
@@ -210,16 +207,6 @@ func (j *joiner) learn(reply *sidecarpb.EnrollReply) error {
 		this.Replica = int(id.ReplicaID)
 	}
 	return machine.Refusal(this, machine.Cluster{Record: record})
-}
-
-// withEnforcement adds enforce_pg_hba to the settings that a region of release 0.9 has sent. There the record alone decides.
-func withEnforcement(settings []byte, record *config.Record) ([]byte, error) {
-	const key = "enforce_pg_hba"
-	var sent map[string]any
-	if err := yaml.Unmarshal(settings, &sent); err != nil || sent[key] != nil {
-		return settings, err
-	}
-	return fmt.Appendf(settings, "%s: %t\n", key, record.Settings.Enforces()), nil
 }
 
 // askEvery is the interval at which the cluster is asked again.

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Prints the version that the git tag gives, in the form that dpkg and rpm order as it is
 # meant: 1.2.0 for tag v1.2.0, 1.3.0~rc1 for v1.3.0-rc1, 1.2.0+5.g1a2b3c4 five commits
-# later, and 0.10.0~dev+812.g1a2b3c4 without a tag if 0.10.0 is the next release.
+# later, and 0.11.0~dev+812.g1a2b3c4 without a tag if 0.11.0 is the next release.
 set -eu
 cd "$(dirname "$0")/../.."
 if [ -n "${VERSION:-}" ]; then

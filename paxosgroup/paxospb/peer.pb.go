@@ -38,10 +38,8 @@ type Hello struct {
 	// The same for each further directory that a log has.
 	BeganOn       []*Disks `protobuf:"bytes,11,rep,name=began_on,json=beganOn,proto3" json:"began_on,omitempty"`
 	HeardOn       []*Disk  `protobuf:"bytes,12,rep,name=heard_on,json=heardOn,proto3" json:"heard_on,omitempty"`
-	StatesLeases  bool     `protobuf:"varint,13,opt,name=states_leases,json=statesLeases,proto3" json:"states_leases,omitempty"` // always true; release 0.9 refuses another lease otherwise
-	TakesBeats    bool     `protobuf:"varint,14,opt,name=takes_beats,json=takesBeats,proto3" json:"takes_beats,omitempty"`       // always true; release 0.9 opens no stream with the next field otherwise
-	Beats         bool     `protobuf:"varint,15,opt,name=beats,proto3" json:"beats,omitempty"`                                   // the stream shares the first connection, and is for beats that pass a backlog there; with bulk, it has a connection of its own
-	LogLevelMax   uint32   `protobuf:"varint,16,opt,name=log_level_max,json=logLevelMax,proto3" json:"log_level_max,omitempty"`  // the highest log level that the sender can read; 0: release 0.9 or an older one
+	Beats         bool     `protobuf:"varint,15,opt,name=beats,proto3" json:"beats,omitempty"`                                  // the stream shares the first connection, and is for beats that pass a backlog there; with bulk, it has a connection of its own
+	LogLevelMax   uint32   `protobuf:"varint,16,opt,name=log_level_max,json=logLevelMax,proto3" json:"log_level_max,omitempty"` // the highest log level that the sender can read; 0: release 0.9 or an older one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -158,20 +156,6 @@ func (x *Hello) GetHeardOn() []*Disk {
 		return x.HeardOn
 	}
 	return nil
-}
-
-func (x *Hello) GetStatesLeases() bool {
-	if x != nil {
-		return x.StatesLeases
-	}
-	return false
-}
-
-func (x *Hello) GetTakesBeats() bool {
-	if x != nil {
-		return x.TakesBeats
-	}
-	return false
 }
 
 func (x *Hello) GetBeats() bool {
@@ -880,7 +864,7 @@ var File_peer_proto protoreflect.FileDescriptor
 const file_peer_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"peer.proto\x12\x10quorate.paxos.v1\"\xf5\x03\n" +
+	"peer.proto\x12\x10quorate.paxos.v1\"\xbb\x03\n" +
 	"\x05Hello\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x16\n" +
@@ -895,12 +879,9 @@ const file_peer_proto_rawDesc = "" +
 	"\x05heard\x18\n" +
 	" \x01(\x04R\x05heard\x122\n" +
 	"\bbegan_on\x18\v \x03(\v2\x17.quorate.paxos.v1.DisksR\abeganOn\x121\n" +
-	"\bheard_on\x18\f \x03(\v2\x16.quorate.paxos.v1.DiskR\aheardOn\x12#\n" +
-	"\rstates_leases\x18\r \x01(\bR\fstatesLeases\x12\x1f\n" +
-	"\vtakes_beats\x18\x0e \x01(\bR\n" +
-	"takesBeats\x12\x14\n" +
+	"\bheard_on\x18\f \x03(\v2\x16.quorate.paxos.v1.DiskR\aheardOn\x12\x14\n" +
 	"\x05beats\x18\x0f \x01(\bR\x05beats\x12\"\n" +
-	"\rlog_level_max\x18\x10 \x01(\rR\vlogLevelMax\"8\n" +
+	"\rlog_level_max\x18\x10 \x01(\rR\vlogLevelMaxJ\x04\b\r\x10\x0eJ\x04\b\x0e\x10\x0f\"8\n" +
 	"\x04Disk\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x18\n" +
 	"\aflushed\x18\x02 \x01(\x04R\aflushed\"5\n" +

@@ -178,8 +178,8 @@ var ErrSuperseded = errors.New("this replica's disk was restored to an earlier s
 func (t *Transport) hello(to paxosgroup.ReplicaID) *paxospb.Hello {
 	h := &paxospb.Hello{
 		ClusterId: t.cfg.ClusterID, Sender: uint32(t.cfg.Self), Receiver: uint32(to), Version: ProtocolVersion,
-		Start: t.cfg.Life.Start, Nonces: t.cfg.Life.Nonces, Began: t.cfg.Life.Began, LeaseDurationNs: int64(t.cfg.LeaseDuration), StatesLeases: true,
-		TakesBeats: true, LogLevelMax: t.cfg.LogLevelMax,
+		Start: t.cfg.Life.Start, Nonces: t.cfg.Life.Nonces, Began: t.cfg.Life.Began, LeaseDurationNs: int64(t.cfg.LeaseDuration),
+		LogLevelMax: t.cfg.LogLevelMax,
 	}
 	for _, disks := range t.cfg.Life.BeganOn {
 		h.BeganOn = append(h.BeganOn, &paxospb.Disks{Disks: encodeDisks(disks)})
@@ -226,7 +226,7 @@ func (t *Transport) admit(h *paxospb.Hello) error {
 	if t.cfg.Admit == nil {
 		return nil
 	}
-	return t.cfg.Admit(paxosgroup.ReplicaID(h.GetSender()), Life{Nonces: h.GetNonces()}.Point().Nonce, h.GetLogLevelMax())
+	return t.cfg.Admit(paxosgroup.ReplicaID(h.GetSender()), h.GetLogLevelMax())
 }
 
 // meet checks what a peer's hello says about its state.

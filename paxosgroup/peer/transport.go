@@ -68,9 +68,9 @@ type Config struct {
 	// can read. Each hello tells them.
 	LeaseDuration time.Duration
 	LogLevelMax   uint32
-	// Admit, if set, receives the LogLevelMax of each peer before Meet does its life, with the random number of its start.
-	// It refuses the peer by returning an error with a status of gRPC. It may block, and be called from several goroutines.
-	Admit func(from paxosgroup.ReplicaID, start uint64, logLevelMax uint32) error
+	// Admit, if set, receives the LogLevelMax of each peer before Meet does its life.
+	// It refuses the peer by returning an error with a status of gRPC. It may be called from several goroutines.
+	Admit func(from paxosgroup.ReplicaID, logLevelMax uint32) error
 
 	// Dial opens the connections to a peer. It should have the kernel end one whose bytes are not acknowledged
 	// for DeadAfter, because missing replies do not reveal such a half-open link. Nil means plain TCP.

@@ -38,7 +38,7 @@ var storedCalls = []struct {
 	{"CREATE FUNCTION planned() RETURNS inet LANGUAGE plpgsql AS 'BEGIN RETURN inet_client_addr(); END'", []string{"SELECT planned()"}},
 }
 
-// From the newest level on inet_client_addr gives a gateway's session its client's address, also where the call was stored before.
+// inet_client_addr gives a gateway's session its client's address, also where the call was stored before.
 func TestClientAddrIsWrapped(t *testing.T) {
 	t.Parallel()
 	s := postgrestest.Start(t, nil)
@@ -94,7 +94,7 @@ func TestClientAddrIsWrapped(t *testing.T) {
 			t.Errorf("%s a dump has\n%s\nwant\n%s", when, after, before)
 		}
 	}
-	expect("while the last release may return", "127.0.0.1")
+	expect("after the installation", "192.0.2.7")
 	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelMax); err != nil {
 		t.Fatal(err)
 	}

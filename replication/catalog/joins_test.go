@@ -13,7 +13,7 @@ import (
 
 func TestSchemaJoinsAShard(t *testing.T) {
 	t.Parallel()
-	s, own, client := newestLevel(t)
+	s, own, client := withFoldedShard(t)
 	other := postgrestest.Connect(t, s, "postgres")
 	postgrestest.Exec(t, client, "CREATE TABLE eu.orders (id serial)", "CREATE TABLE users (id int PRIMARY KEY)", "INSERT INTO users VALUES (1), (2)", "CREATE TYPE mood AS ENUM ('ok')",
 		"CREATE SCHEMA new", "CREATE TABLE new.orders (id serial PRIMARY KEY, buyer int REFERENCES users DEFERRABLE INITIALLY DEFERRED, m mood)")

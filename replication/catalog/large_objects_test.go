@@ -50,18 +50,17 @@ func TestBuiltinsAreWrapped(t *testing.T) {
 	writes := []string{"INSERT INTO letter DEFAULT VALUES", "TABLE fresh", "SELECT store('x')", "SELECT lo_import('PG_VERSION')", "SELECT lo_put(5, 0, 'x')"}
 	postgrestest.Exec(t, client, writes...)
 	postgrestest.Exec(t, client, "SET ROLE plain; SELECT lo_import('PG_VERSION'); RESET ROLE", "REVOKE EXECUTE ON FUNCTION lo_import(text) FROM plain")
-	for _, call := range []string{"lo_open(5, 0)", "quorate_lo_open(5, 0)", "lo_import('PG_VERSION')", "quorate_lo_import('PG_VERSION')"} {
+	for _, call := range []string{"lo_open(5, 0)", "lo_import('PG_VERSION')"} {
 		if pg := refused(t, client, "42501", "SET LOCAL ROLE plain; SELECT "+call); !strings.Contains(pg.Message, call[:strings.Index(call, "(")]) {
 			t.Errorf("%s: %s", call, pg.Message)
 		}
 	}
 	postgrestest.Exec(t, client, "GRANT EXECUTE ON FUNCTION lo_import(text) TO plain")
 
-	// From the newest level on no ordinary role reaches a built-in function past its wrapper, also by a call that it has stored.
+	// No ordinary role reaches a built-in function past its wrapper, also by a call that it has stored under release 0.9.
+	postgrestest.Exec(t, own, "BEGIN; SET LOCAL quorate.bookkeeping = on; SET LOCAL session_replication_role = replica; SELECT quorate.hide_originals(false); COMMIT")
 	postgrestest.Exec(t, client, "CREATE VIEW planted AS SELECT quorate_lo_create(0)", "GRANT SELECT ON planted TO plain")
-	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelMax); err != nil {
-		t.Fatal(err)
-	}
+	upgradeFrom09(t, own, "r1")
 	postgrestest.Exec(t, client, "SET ROLE plain")
 	refused(t, client, "42883", "SELECT quorate_lo_create(0)")
 	refused(t, client, "42501", "SELECT pg_quorate_builtins.quorate_lo_create(0)")
@@ -72,7 +71,7 @@ func TestBuiltinsAreWrapped(t *testing.T) {
 	postgrestest.Exec(t, client, append(writes, "DROP VIEW planted")...)
 	refused(t, client, "2BP01", "DROP SCHEMA pg_quorate_builtins CASCADE")
 	if after := dump(); after != before {
-		t.Errorf("at the newest level a dump has\n%s\nwant\n%s", after, before)
+		t.Errorf("after the upgrade a dump has\n%s\nwant\n%s", after, before)
 	}
 
 	// Default privileges can leave a new object without any. The server must be able to check such an ACL.

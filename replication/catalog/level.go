@@ -18,15 +18,15 @@ import (
 // therefore deletes the gates of the one before. Readers never ask: they go by what an entry holds.
 const (
 	// LevelMin is the level of the last release. Install raises a database of an earlier one to it.
-	LevelMin = 15
+	LevelMin = 16
 	// LevelMax is the highest level that this binary can read, and what its region reports.
-	LevelMax = 16
+	LevelMax = 17
 )
 
 // The versions of the schema that go with these levels.
 const (
-	versionMin = 19
-	versionMax = 20
+	versionMin = 20
+	versionMax = 21
 )
 
 // levelNumbers fills these constants into SQL.

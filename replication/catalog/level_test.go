@@ -1,6 +1,7 @@
 package catalog_test
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -15,6 +16,21 @@ func messages(t *testing.T, own *pgx.Conn, prefix string) []string {
 	t.Helper()
 	return query[[]string](t, own, `SELECT coalesce(array_agg(substring(data FROM ' content:(.*)$')), '{}')
 		FROM pg_logical_slot_get_changes('probe_' || current_database(), NULL, NULL) WHERE data LIKE 'message: transactional: 1 prefix: `+prefix+`,%'`)
+}
+
+// upgradeAt installs again in a database that seems to have another release's functions, and a log level.
+func upgradeAt(t *testing.T, own *pgx.Conn, region string, level int) {
+	t.Helper()
+	postgrestest.Exec(t, own, fmt.Sprint("UPDATE quorate.level SET level = ", level), "UPDATE quorate.version SET objects = ''")
+	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: region}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// upgradeFrom09 is upgradeAt with the log level of release 0.9.
+func upgradeFrom09(t *testing.T, own *pgx.Conn, region string) {
+	t.Helper()
+	upgradeAt(t, own, region, 15)
 }
 
 // TestLevelOfTheLog: every region learns the rise of the level from the log, and the last release refuses the database from then on.
@@ -37,9 +53,9 @@ func TestLevelOfTheLog(t *testing.T) {
 		}
 	}
 	own, follower := installAt("one", catalog.LevelMin), installAt("two", 1)
-	isAt(own, "15 f 19")
-	isAt(follower, "15 f 19")
-	isAt(installAt("founded", catalog.LevelMax), "16 t 20")
+	isAt(own, "16 f 20")
+	isAt(follower, "16 f 20")
+	isAt(installAt("founded", catalog.LevelMax), "17 t 21")
 	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1", Level: catalog.LevelMax + 1}); err == nil {
 		t.Error("a database is installed for a log that this binary cannot read")
 	}
@@ -47,7 +63,7 @@ func TestLevelOfTheLog(t *testing.T) {
 	open(t, own, 1)
 	client := postgrestest.Connect(t, s, "one")
 	postgrestest.Exec(t, client, "CREATE ROLE plain; SET ROLE plain")
-	refused(t, client, "42501", "SELECT quorate.raise_level(16)")
+	refused(t, client, "42501", "SELECT quorate.raise_level(17)")
 	postgrestest.Exec(t, own, "SELECT pg_create_logical_replication_slot('probe_one', 'test_decoding')")
 	for range 2 { // the second time there is nothing to raise
 		if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelMax); err != nil {
@@ -62,17 +78,17 @@ func TestLevelOfTheLog(t *testing.T) {
 	if _, err := catalog.ReplayLevel(ctx(t), follower, []byte(`{"level": 6}`)); err != nil {
 		t.Fatalf("an old log: %v", err)
 	}
-	isAt(follower, "15 f 19")
-	if _, err := catalog.ReplayLevel(ctx(t), follower, []byte(`{"level": 17}`)); err == nil {
+	isAt(follower, "16 f 20")
+	if _, err := catalog.ReplayLevel(ctx(t), follower, []byte(`{"level": 18}`)); err == nil {
 		t.Error("replay accepts a level that this binary cannot read")
 	}
 	if _, err := catalog.ReplayLevel(ctx(t), follower, []byte(sent[0])); err != nil {
 		t.Fatal(err)
 	}
-	isAt(own, "16 t 20")
-	isAt(follower, "16 t 20")
+	isAt(own, "17 t 21")
+	isAt(follower, "17 t 21")
 	if err := catalog.Install(ctx(t), own, catalog.Options{ClusterID: "c", Region: "r1"}); err != nil {
 		t.Errorf("this binary does not know the version of its own level: %v", err)
 	}
-	isAt(own, "16 t 20")
+	isAt(own, "17 t 21")
 }

@@ -15,15 +15,12 @@ import (
 	"quorate/replication/entry"
 )
 
-// newestLevel returns an open database with the shard eu, folded, in which keys may lead to main.
-func newestLevel(t *testing.T) (s *postgres.Server, own, client *pgx.Conn) {
+// withFoldedShard returns an open database with the shard eu, folded, in which keys may lead to main.
+func withFoldedShard(t *testing.T) (s *postgres.Server, own, client *pgx.Conn) {
 	t.Helper()
 	s, own = installed(t)
 	client = postgrestest.Connect(t, s, "postgres")
 	open(t, own, 1)
-	if err := catalog.RaiseLevel(ctx(t), own, catalog.LevelMax); err != nil {
-		t.Fatal(err)
-	}
 	postgrestest.Exec(t, client, "CREATE SCHEMA eu")
 	place(t, own, eu)
 	openGate(t, own, eu, 1, 0)
@@ -65,7 +62,7 @@ func serveRounds(t *testing.T, s *postgres.Server, catchUp func(*pgx.Conn)) (rou
 
 func TestKeysToMain(t *testing.T) {
 	t.Parallel()
-	s, own, client := newestLevel(t)
+	s, own, client := withFoldedShard(t)
 	postgrestest.Exec(t, client, "CREATE ROLE keeper", "CREATE ROLE clerk", "GRANT CREATE ON SCHEMA public TO keeper", "GRANT USAGE ON SCHEMA eu TO clerk",
 		`CREATE TABLE users (gone int, id int PRIMARY KEY, "e$mail" varchar(20) UNIQUE, name text)`, "ALTER TABLE users DROP gone", "ALTER TABLE users OWNER TO keeper",
 		"CREATE TABLE plans (kind text, n bigint, PRIMARY KEY (kind, n)) PARTITION BY LIST (kind)", "CREATE TABLE free (n bigint NOT NULL, kind text NOT NULL)",
@@ -223,7 +220,7 @@ func TestKeysToMain(t *testing.T) {
 // Other keys between shards still keep them folded.
 func TestKeysThatCrossShards(t *testing.T) {
 	t.Parallel()
-	_, own, client := newestLevel(t)
+	_, own, client := withFoldedShard(t)
 	postgrestest.Exec(t, client, "CREATE SCHEMA us")
 	place(t, own, us)
 	openGate(t, own, us, 1, 0)

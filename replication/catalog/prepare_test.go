@@ -74,7 +74,7 @@ func TestInstallCompletesWhatWasPrepared(t *testing.T) {
 				if got := describe(t, own); got != want {
 					t.Errorf("- direct, + prepared:\n%s", differences(want, got))
 				}
-				if level == catalog.LevelMin && query[bool](t, own, "SELECT EXISTS (SELECT FROM quorate.changed_topics())") {
+				if query[bool](t, own, "SELECT EXISTS (SELECT FROM quorate.changed_topics())") {
 					t.Error("what was loaded counts as a change of the first superuser")
 				}
 			})
@@ -96,4 +96,27 @@ func TestFirstInstallSetsPrivilegesOnce(t *testing.T) {
 	if wrong, _, _, err := catalog.WrongPrivileges(ctx(t), own, 5); err != nil || len(wrong) > 0 {
 		t.Errorf("wrong privileges: %v, %v", wrong, err)
 	}
+}
+
+// Clients go on while the sidecar approaches their database, which has the wrappers before it has an identity.
+func TestWrappersWorkBeforeTheInstallation(t *testing.T) {
+	t.Parallel()
+	s := postgrestest.Start(t, map[string]string{"track_commit_timestamp": "on"})
+	client := postgrestest.Connect(t, s, "postgres")
+	postgrestest.Exec(t, client, "CREATE ROLE plain", "GRANT CREATE ON SCHEMA public TO plain", "SET ROLE plain")
+	earlier := query[string](t, client, "SELECT pg_current_xact_id()::text")
+	if _, err := catalog.Approach(ctx(t), sidecar(t, s)); err != nil {
+		t.Fatal(err)
+	}
+	for _, sql := range []string{
+		"SELECT pg_current_snapshot() IS NOT NULL AND txid_current_snapshot() IS NOT NULL",
+		"SELECT pg_xact_status('" + earlier + "') = 'committed' AND txid_status(" + earlier + ") = 'committed'",
+		"SELECT pg_xact_commit_timestamp('" + earlier + "') IS NOT NULL",
+		"SELECT NOT pg_is_in_recovery() AND pg_current_wal_lsn() IS NOT NULL AND inet_client_addr() IS NOT NULL",
+	} {
+		if !query[bool](t, client, sql) {
+			t.Errorf("%s is false", sql)
+		}
+	}
+	postgrestest.Exec(t, client, "BEGIN; CREATE SEQUENCE numbers; SELECT setval('numbers', 7); COMMIT", "SELECT setval('numbers', 8, false)")
 }

@@ -108,20 +108,13 @@ func TestTopicsThatStay(t *testing.T) {
 			t.Fatalf("%s the follower has lost its password", when)
 		}
 	}
-	level := func(level int) {
-		postgrestest.Exec(t, m.own, fmt.Sprint("UPDATE quorate.level SET level = ", level), "UPDATE quorate.globals SET mark = NULL")
-	}
+	sendAgain := func() { postgrestest.Exec(t, m.own, "UPDATE quorate.globals SET mark = NULL") }
 	intend := func(topics ...string) {
 		if err := catalog.IntendTopics(ctx(t), m.own, topics); err != nil {
 			t.Fatal(err)
 		}
 	}
 	m.takes = globals.TopicNames
-	level(catalog.LevelMin)
-	rotate()
-	stays("below the newest level")
-	level(catalog.LevelMax)
-	stays("after the upgrade")
 	intend(globals.SuperuserPassword)
 	rotate()
 	stays("after an intended difference of the leader")
@@ -137,11 +130,52 @@ func TestTopicsThatStay(t *testing.T) {
 	for _, sent := range []string{"SELECT", "SELECT quorate.note_topics(true)"} {
 		postgrestest.Exec(t, m.scratch, "ALTER ROLE postgres PASSWORD 'lost'")
 		postgrestest.Exec(t, m.follower, "UPDATE quorate.globals SET event_triggers = '{\"\"}'", sent)
-		level(catalog.LevelMax)
+		sendAgain()
 		if m.catchUp(t); password(m.follower) != password(m.own) {
 			t.Errorf("after %s a former leader keeps a password that was never acknowledged", sent)
 		}
 	}
+}
+
+// An upgrade gives no region the leader's password, and loses no change that the last release has yet to send.
+func TestUpgradeChangesNoTopic(t *testing.T) {
+	t.Parallel()
+	m := newMirror(t)
+	m.takes = globals.TopicNames
+	password := func(conn *pgx.Conn) string { return topicsOf(t, conn)[globals.SuperuserPassword] }
+	rotate := func() { postgrestest.Exec(t, m.client, "ALTER ROLE postgres PASSWORD 'new'") }
+	postgrestest.Exec(t, m.scratch, "ALTER ROLE postgres PASSWORD 'own'")
+	own, states := password(m.follower), 0
+	expect := func(when, want string) {
+		t.Helper()
+		states++
+		postgrestest.Exec(t, m.client, fmt.Sprint("CREATE ROLE clerk", states)) // so that there is a State
+		if m.catchUp(t); password(m.follower) != want {
+			t.Fatalf("%s the follower has the password %q, want %q", when, password(m.follower), want)
+		}
+	}
+	region := query[string](t, m.own, "SELECT region FROM quorate.identity")
+
+	rotate()
+	postgrestest.Exec(t, m.own, "BEGIN; SET LOCAL quorate.bookkeeping = on; DELETE FROM quorate.topic; COMMIT")
+	upgradeFrom09(t, m.own, region)
+	expect("after an upgrade from 0.9", own)
+
+	rotate() // The table of topics is left from 0.10, from which the region has gone back.
+	upgradeFrom09(t, m.own, region)
+	expect("after an upgrade from 0.9 that follows a downgrade", own)
+
+	upgradeAt(t, m.own, region, catalog.LevelMin)
+	expect("after an upgrade from the last release", own)
+	if err := catalog.RaiseLevel(ctx(t), m.own, catalog.LevelMax); err != nil {
+		t.Fatal(err)
+	}
+	expect("after the rise of the level", own)
+
+	postgrestest.Exec(t, m.own, fmt.Sprint("UPDATE quorate.level SET level = ", catalog.LevelMin))
+	rotate()
+	upgradeAt(t, m.own, region, catalog.LevelMin)
+	expect("after a change just before an upgrade from the last release", password(m.own))
 }
 
 // A sidecar whose role is no superuser still gets into database postgres after the leader has closed that to PUBLIC.

@@ -41,7 +41,7 @@ const (
 	Changed Step = "changed" // it has other schemas, or another preferred region
 	Dropped Step = "dropped" // it has no schemas
 
-	// From log level 16 on. The shard keeps its log.
+	// The shard keeps its log.
 	Joined   Step = "joined"   // main's log orders no more commits in these schemas
 	Admitted Step = "admitted" // from here on the shard's log orders those of the joins up to After
 	Needs    Step = "needs"    // the next commits may refer to rows that main's log has up to After

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
-	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/test/eventually"
 )
@@ -188,10 +187,6 @@ func TestRefreshSendsAllRows(t *testing.T) {
 		END IF; END $$`)
 	p.do("CREATE EVENT TRIGGER before_it ON ddl_command_start EXECUTE FUNCTION before_it()")
 	p.refresh(s, 1, 1, "BEGIN", "SET LOCAL test.nested = once", refreshNow, "COMMIT")
-
-	// The last release reads only whole views.
-	p.do(fmt.Sprint("BEGIN; SET LOCAL quorate.bookkeeping = on; UPDATE quorate.level SET level = ", catalog.LevelMin, "; COMMIT"))
-	p.refresh(s, 0, 1, changeOne, refreshNow)
 }
 
 // A refresh takes its snapshot before it waits for another one. A row that the first inserts and the second deletes is in

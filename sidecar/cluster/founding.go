@@ -277,7 +277,6 @@ func (m *Member) found(ctx context.Context, id *Identity, probes map[string]*sid
 		callCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		_, err = c.Prepare(callCtx, &sidecarpb.PrepareRequest{
 			Cluster: m.cfg.Cluster, ClusterId: own.ClusterID, ReplicaId: uint32(i + 1), Membership: own.Membership, Origin: origin, LogLevel: uint32(logLevel),
-			ReadOnlyDefault: true, KeepsSessions: true, KeepsSafely: true, FoundedAt: catalog.LevelMin,
 		})
 		cancel()
 		if err != nil {

@@ -11,7 +11,6 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/peer"
-	"quorate/replication/catalog"
 	"quorate/replication/durable"
 	"quorate/replication/entry"
 	"quorate/sidecar/cluster/role"
@@ -113,13 +112,7 @@ func LoadIdentity(dir string) (*Identity, error) {
 
 // save writes the identity durably.
 func (id *Identity) save(dir string) error {
-	// A region may return to release 0.9, which takes today's defaults only with these fields.
-	b, err := json.MarshalIndent(struct {
-		*Identity
-		ReadOnlyDefault bool `json:"read_only_default"`
-		KeepsSafely     bool `json:"keeps_safely"`
-		FoundedAt       int  `json:"founded_at"`
-	}{id, true, true, catalog.LevelMin}, "", "  ")
+	b, err := json.MarshalIndent(id, "", "  ")
 	if err != nil {
 		return err
 	}

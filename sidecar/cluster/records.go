@@ -149,10 +149,6 @@ func (r *Records) Propose(ctx context.Context, req *sidecarpb.ProposeRecordReque
 		if now.Epoch != req.Epoch {
 			return plan{}, errBusy
 		}
-		// paxosctl of release 0.9 sends false as absence. Once the record has decided, the files need not have the key.
-		if was := r.members.cfg.Record(); record.Settings.EnforcePgHBA == nil && was != nil && was.Settings.EnforcePgHBA != nil {
-			record.Settings.EnforcePgHBA = new(false)
-		}
 		p, err := planChange(r.members.cfg, now, record)
 		if err != nil {
 			return p, err
@@ -361,7 +357,6 @@ func (r *Records) readFiles(ctx context.Context) (map[string]config.Definition, 
 		if err != nil {
 			return nil, fmt.Errorf("region %s does not show its region.yaml (%s): all regions must be up", a.Region, status.Convert(err).Message())
 		}
-		file.Settings.EnforcePgHBA = new(file.Settings.Enforces()) // release 0.9 sends false as absence
 		files[a.Region] = file
 	}
 	return files, nil

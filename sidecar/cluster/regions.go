@@ -335,22 +335,13 @@ func statusOf(r *sidecarpb.RegionReply) admin.RegionStatus {
 		Leader: r.Leader, Writable: r.Writable, WritableFor: time.Duration(r.WritableForNs),
 		Ballot:    paxosgroup.Ballot{Counter: r.BallotCounter, Replica: paxosgroup.ReplicaID(r.BallotReplica)},
 		LeaseLeft: time.Duration(r.LeaseLeftNs), Chosen: paxosgroup.Slot(r.Chosen), Applied: paxosgroup.Slot(r.Applied),
-		Lag: time.Duration(r.LagNs), CaughtUp: caughtUp(r), Healthy: r.Healthy, Health: r.Health, Problems: health.Received(r.HealthCodes),
+		Lag: time.Duration(r.LagNs), CaughtUp: r.GetCaughtUp(), Healthy: r.Healthy, Health: r.Health, Problems: health.Received(r.HealthCodes),
 		Incarnation: paxosgroup.Incarnation(r.Incarnation), Kind: r.Kind, Base: paxosgroup.Slot(r.Base), Durable: paxosgroup.Slot(r.Durable),
 		FeedNext: paxosgroup.Slot(r.FeedNext), Discarded: r.Discarded, LogBytes: r.LogBytes, Void: r.VoidEntries,
 		LogLevel: max(int(r.LogLevel), 1), LogLevelMax: max(int(r.LogLevelMax), 1),
 		Unapplied: r.Unapplied, Decoding: r.Decoding, Unfit: r.Unfit, StandsStill: r.StandsStill, IndexBuilds: builds, LogHolds: holds,
 		Comparison: admin.ComparisonOf(r), Liveness: liveness.State(r.Liveness), LogRoom: r.LogRoom, Databases: r.Databases,
 	}
-}
-
-// caughtUp returns RegionStatus.CaughtUp of another region. For one that runs the last release, it goes by main's lag.
-func caughtUp(r *sidecarpb.RegionReply) bool {
-	if r.CaughtUp != nil {
-		return *r.CaughtUp
-	}
-	inService := r.State == admin.StateFollowing || r.State == admin.StateLeading
-	return r.Applied >= r.Chosen || inService && time.Duration(r.LagNs) <= admin.CaughtUpWithin
 }
 
 // ReplyOf is the inverse of statusOf, for the fields that a region reports to others.

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 
-	"quorate/paxosgroup"
 	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/cluster/upgrade"
 	"quorate/sidecar/status/fanout"
@@ -31,17 +30,4 @@ func (r *Regions) TooOld() (refusals []string) {
 		}
 	}
 	return refusals
-}
-
-// NewDoor returns what keeps the replicas of older releases out of the consensus groups.
-func (r *Regions) NewDoor(clusterID uint64) *upgrade.Door {
-	return &upgrade.Door{Ask: func(ctx context.Context, replica paxosgroup.ReplicaID) []*sidecarpb.RegionReply {
-		regions := r.cfg.Others() // A replica that has joined while this region was away may be that of any region.
-		for _, m := range *r.clients.access.members.Load() {
-			if m.ID == replica {
-				regions = []string{m.Region}
-			}
-		}
-		return r.AskReleases(ctx, regions, clusterID)
-	}}
 }

@@ -150,7 +150,6 @@ func (m *Member) Join(ctx context.Context, req *sidecarpb.JoinRequest) (*sidecar
 	}
 	reply := &sidecarpb.JoinReply{
 		ClusterId: id.ClusterID, ReplicaId: uint32(replica), Membership: paxosgroup.EncodeMembership(members),
-		ReadOnlyDefault: true, KeepsSessions: true, KeepsSafely: true, FoundedAt: catalog.LevelMin,
 	}
 	for _, p := range id.AllPredecessors() {
 		reply.Predecessors = append(reply.Predecessors, &sidecarpb.Predecessor{ClusterId: p.ClusterID, ReplicasBelow: uint32(p.ReplicasBelow)})

@@ -21,7 +21,8 @@ import (
 // unfitForLevel is the Unfit of a region whose database was below the log level of its cluster.
 const unfitForLevel = "its database had a lower log level than the leader's, and may have other values"
 
-// prepareRaise fails if the database must stay as it is. Otherwise it records the level that the installation is going to overwrite.
+// prepareRaise fails if the database must stay as it is. Otherwise it records a level below upgrade.ValuesLevel,
+// which the installation is going to overwrite.
 func (r *Region) prepareRaise(ctx context.Context, db *pgserver.Server, conn *pgx.Conn, member *cluster.Member, inc paxosgroup.Incarnation) error {
 	stop := r.endBlockers(ctx, db, conn)
 	former, err := catalog.ReadFormer(ctx, conn)
@@ -29,7 +30,7 @@ func (r *Region) prepareRaise(ctx context.Context, db *pgserver.Server, conn *pg
 		return err
 	}
 	scope, err := upgrade.Before(former, r.others.AskReleases(ctx, r.cfg.Others(), r.clusterID))
-	if err != nil {
+	if err != nil || !upgrade.ComputesValues(former.Level) {
 		return err
 	}
 	return member.Mark(func(id *cluster.Identity) {
@@ -76,7 +77,7 @@ func (r *Region) lowLevelProblem() health.Problem {
 	if r.database.lowLevel == 0 {
 		return health.Problem{}
 	}
-	text := fmt.Sprintf("this database had log level %d while the leader's had %d, so it may have other values", r.database.lowLevel, catalog.LevelMin)
+	text := fmt.Sprintf("this database had log level %d while the leader's had %d, so it may have other values", r.database.lowLevel, upgrade.ValuesLevel)
 	if !r.cfg.Replay.Heal {
 		return health.Of(text+", and replay.heal is off", "paxosctl replay seed --region "+r.cfg.Region)
 	}

@@ -76,7 +76,7 @@ type OpenRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	Protocol  uint32                 `protobuf:"varint,2,opt,name=protocol,proto3" json:"protocol,omitempty"`
-	// The newest form of image that the caller can load. Release 0.9 reads it.
+	// The newest form of image that the caller can load. The readers of stored images check it.
 	Level         uint32 `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
 	Receiver      string `protobuf:"bytes,4,opt,name=receiver,proto3" json:"receiver,omitempty"` // the caller's region, if it wants the image to outlast a break of the network
 	unknownFields protoimpl.UnknownFields

@@ -64,7 +64,7 @@ var mutantsOfRights = []mutant{
 	{
 		name:    "the originals stay in pg_catalog",
 		breaks:  "any role writes a large object past the log",
-		objects: []edit{{"builtins", "quorate.hide_originals(quorate.at_newest_level())", "quorate.hide_originals(false)"}},
+		objects: []edit{{"builtins", "quorate.hide_originals(true)", "quorate.hide_originals(false)"}},
 		tests:   []string{"replication/catalog TestBuiltinsAreWrapped"},
 	},
 	{

@@ -30,6 +30,10 @@ func TestColdUpgrade(t *testing.T) {
 			}
 			ctx, r := found(t, from, flags...)
 			s := openShop(r)
+			keepsVerifiers := func() {}
+			if from.since(release09) {
+				keepsVerifiers = r.ownVerifiers(ctx)
+			}
 			s.work(ctx)
 			r.AwaitEqual()
 			exposedKey := r.keyOf(ctx, "r1", "pg_read_all_data")
@@ -63,6 +67,8 @@ func TestColdUpgrade(t *testing.T) {
 			r.HandOver("r3")
 			s.work(ctx)
 			s.check(ctx)
+			keepsVerifiers()
+			r.sharesNextPassword(ctx)
 			r.Command("verify")
 			if from.since(release03) {
 				r.restoresLatest(ctx)
@@ -109,6 +115,11 @@ func openShop(r *upgrading) *shop {
 		s.subscriber.Exec("CREATE TABLE events (id int, note text)") // Without a key, a row that comes twice stays twice.
 		s.subscriber.Subscribe("shop", r.ConsumerDSN("postgres"))
 		s.subscriber.AwaitCopies()
+	}
+	if r.from.since(release09) {
+		r.exec("INSERT INTO orders (price, quantity) VALUES (1.2345, 3), (1.2345, 5)",
+			"ALTER TABLE orders ALTER total TYPE numeric(12,4)", // Only the leader knows which rows keep their rounded total.
+			"CREATE VIEW visitors AS SELECT quorate.client_addr() AS known, inet_client_addr() AS address")
 	}
 	return s
 }
@@ -246,6 +257,14 @@ func (s *shop) check(ctx context.Context) {
 			WHERE rolname = ANY ($1) AND rolpassword IS NOT NULL AND pg_has_role(oid, 'pg_monitor', 'MEMBER')`, s.roles)
 		if s.from.since(release03) {
 			s.awaitTrue(s.DSN(region), "SELECT count(*) = $1 FROM pg_largeobject_metadata WHERE lo_get(oid) = 'scan'", s.rounds)
+		}
+		for _, database := range append([]string{"app"}, s.databases...) {
+			s.awaitTrue(s.In(database).DSN(region), `SELECT to_regnamespace('pg_quorate_builtins') IS NOT NULL
+				AND (SELECT count(*) FROM quorate.wrapped_builtins) = (SELECT count(*) FROM quorate.wrappers())`)
+		}
+		if s.from.since(release09) { // The stored call is now one of the wrapper.
+			s.awaitTrue(s.DSN(region), `SELECT EXISTS (SELECT FROM visitors) AND EXISTS (SELECT FROM pg_depend d JOIN pg_rewrite w ON w.oid = d.objid
+				WHERE w.ev_class = 'visitors'::regclass AND d.refobjid = 'inet_client_addr'::regproc)`)
 		}
 		for i, name := range s.databases {
 			s.awaitTrue(s.In(name).DSN(region), "SELECT count(*) = $1 FROM notes WHERE twice = id * 2", s.rounds-i)

@@ -13,14 +13,18 @@ import (
 	"quorate/test/cluster"
 )
 
-// A cluster that the previous release has filled with a shard, roles and sequences is
-// upgraded region by region, beside large transactions. In every mix of old and new, all of them can be changed, and
-// the regions are equal afterwards.
+// A cluster that the previous release has filled is upgraded region by region, beside large transactions. It has roles,
+// sequences, a materialized view, and a shard with a key to main and a schema that has joined it. In every mix of old and new,
+// all of them can be changed, and the regions are equal afterwards. Each region keeps its own password of the first superuser.
 func TestRollingUpgradeOfAFilledCluster(t *testing.T) {
 	ctx, r := found(t, previous)
 	r.exec("CREATE TABLE drawn (id serial PRIMARY KEY, body text)",
-		"CREATE SCHEMA eu", "CREATE TABLE eu.orders (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, item text)")
+		"CREATE MATERIALIZED VIEW seen AS TABLE drawn", "CREATE UNIQUE INDEX ON seen (id)", "CREATE TABLE customers (id int PRIMARY KEY)",
+		"CREATE SCHEMA eu", "CREATE TABLE eu.orders (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, item text, customer int REFERENCES customers)")
 	r.prepare("shard", "create", "eu", "--schema", "eu", "--leader", "r3")
+	r.exec("CREATE SCHEMA acme", "CREATE TABLE acme.orders (id serial PRIMARY KEY, customer int REFERENCES customers)")
+	r.prepare("shard", "move", "acme", "--to", "eu")
+	keepsVerifiers := r.ownVerifiers(ctx)
 	r.exec("CREATE ROLE readers", "GRANT SELECT ON drawn TO readers")
 	cluster.AppenderSchema(r.Cluster, r.Leader())
 	r.writers = cluster.StartAppender(r.Cluster, 1)
@@ -31,19 +35,27 @@ func TestRollingUpgradeOfAFilledCluster(t *testing.T) {
 		t.Helper()
 		clerks++
 		r.exec(fmt.Sprintf("CREATE ROLE clerk%d LOGIN PASSWORD 'secret' IN ROLE readers", clerks))
-		r.exec("INSERT INTO drawn (body) SELECT 'drawn' FROM generate_series(1, 50)")
+		r.exec("INSERT INTO drawn (body) SELECT 'drawn' FROM generate_series(1, 50)", "REFRESH MATERIALIZED VIEW CONCURRENTLY seen",
+			fmt.Sprintf("INSERT INTO customers VALUES (%d)", clerks))
 		r.Eventually(time.Minute, stage+": r3 takes the writes of eu", func(ctx context.Context) error {
 			conn, err := pgx.Connect(ctx, r.DSN("r3"))
 			if err != nil {
 				return err
 			}
 			defer conn.Close(ctx)
-			_, err = conn.Exec(ctx, "INSERT INTO eu.orders (item) SELECT 'item' FROM generate_series(1, 50)")
-			if pg, ok := err.(interface{ SQLState() string }); ok && pg.SQLState() == "23505" {
+			_, err = conn.Exec(ctx, fmt.Sprintf(`INSERT INTO eu.orders (item, customer) SELECT 'item', %d FROM generate_series(1, 50);
+				INSERT INTO acme.orders (customer) SELECT %[1]d FROM generate_series(1, 50)`, clerks))
+			if pgserver.IsCode(err, "23505") {
 				t.Errorf("%s: a sequence repeats a value: %v", stage, err)
+			}
+			if pgserver.IsCode(err, "23503") {
+				t.Errorf("%s: the shard misses a parent that main has: %v", stage, err)
 			}
 			return err
 		})
+		if _, err := r.Connect(r.Leader()).Exec(ctx, "DELETE FROM customers"); !pgserver.IsCode(err, "0A000") {
+			t.Errorf("%s: deleting the parents of a shard's rows ends with %v", stage, err)
+		}
 		r.writers.Quietly(func() { r.AwaitEqual() })
 		for _, region := range r.Names {
 			conn := r.Connect(region)
@@ -56,6 +68,7 @@ func TestRollingUpgradeOfAFilledCluster(t *testing.T) {
 				return err
 			})
 		}
+		keepsVerifiers()
 	}
 	change("released programs everywhere")
 	for _, region := range []string{"r3", "r1", "r2"} {
@@ -63,6 +76,8 @@ func TestRollingUpgradeOfAFilledCluster(t *testing.T) {
 		change(region + " upgraded")
 	}
 	bulk.beside(ctx, r.awaitNewestLevel)
+	change("the newest level")
+	r.sharesNextPassword(ctx)
 	r.exec("SELECT lo_from_bytea(7, 'scan')")
 	r.goBack(ctx, "r2")
 	if catalog.LevelMax > previous.level { // The released program would skip entries of that level.

@@ -28,20 +28,16 @@ import (
 // anything. Each way on is an edit of that one file: r1 gets certificates, r2 leaves everything open, and r3 enforces.
 func TestOpenClusterMustDecide(t *testing.T) {
 	for _, tc := range []struct {
-		name         string
-		from         release
-		cold, record bool
-		inGate       bool
+		name   string
+		from   release
+		record bool
 	}{
-		{name: "rolling with a record", from: previous, record: true, inGate: true},
-		{name: "rolling without a record", from: previous},
-		{name: "cold with a record", from: release08, cold: true, record: true},
-		{name: "cold without a record", from: release01, cold: true, inGate: true},
+		{name: "0.9 with a record", from: release09, record: true},
+		{name: "0.9 without a record", from: release09},
+		{name: "0.8 with a record", from: release08, record: true},
+		{name: "0.1 without a record", from: release01},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			if !tc.inGate {
-				skipUnlessAllReleases(t)
-			}
 			var flags []string
 			if tc.from.since(release02) {
 				flags = append(flags, "--tls=false")
@@ -65,24 +61,17 @@ func TestOpenClusterMustDecide(t *testing.T) {
 			}
 			readPorts := map[string]string{} // There a region applies its own rules.
 			order := []string{"r3", "r2", "r1"}
-			if tc.cold {
-				for _, region := range order {
-					r.stop(region)
-				}
+			for _, region := range order {
+				r.stop(region)
 			}
 			for _, region := range order {
-				if !tc.cold {
-					r.stop(region)
-				}
 				r.refusesFile(ctx, region, "enforce_pg_hba", "tls.insecure")
 				readPorts[region] = freeAddress(t) // The first release had no gateway.
 				r.installWith(region, func(file map[string]any) {
 					maps.Copy(file, keys[region])
 					file["listen"].(map[string]any)["postgres_read"] = readPorts[region]
 				})
-				if r.start(ctx, region); !tc.cold {
-					r.awaitState(region, admin.StateFollowing, admin.StateLeading)
-				}
+				r.start(ctx, region)
 			}
 			r.exec("CREATE ROLE shop LOGIN PASSWORD 'shop'")
 			for _, region := range order {

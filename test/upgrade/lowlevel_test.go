@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/status/admin"
 	"quorate/test/cluster"
 )
 
@@ -21,7 +22,7 @@ const heldIndex = `CREATE FUNCTION held(i int) RETURNS int IMMUTABLE LANGUAGE pl
 	CREATE TABLE large (i int); INSERT INTO large VALUES (1); CREATE INDEX ON large (public.held(i))`
 
 // Release 0.9 gives a seeded region log level 1 if its source does not answer at the end. Such a follower computes
-// generated columns itself. After its upgrade it counts as differing, and gets a copy of the leader's database, although
+// generated columns itself. After the upgrade it counts as differing, and gets a copy of the leader's database, although
 // the other follower is nearer and has the same fault. The two are seeded one after the other.
 func TestFollowersWithALowLevelAreSeeded(t *testing.T) {
 	ctx, r := found(t, release09)
@@ -54,9 +55,20 @@ func TestFollowersWithALowLevelAreSeeded(t *testing.T) {
 	defer r.writers.Stop()
 	r.AllowCopy(first, second)
 	release = r.holdImages(ctx, first)
-	r.upgrade(ctx, first)
+	for _, region := range []string{first, second, leader} {
+		r.stop(region)
+	}
+	for _, region := range []string{leader, first} {
+		r.install(region)
+		r.start(ctx, region)
+		if region == leader {
+			r.awaitCampaign(leader)
+		}
+	}
 	r.awaitHeldImage(first)
-	r.upgrade(ctx, second)
+	r.install(second)
+	r.start(ctx, second)
+	r.awaitState(second, admin.StateFollowing)
 	r.upgrade(ctx, second) // It remembers, although its database has the leader's level by now.
 	for _, region := range []string{first, second} {
 		r.Eventually(time.Minute, "the difference in the HEALTH of "+region, func(context.Context) error {
@@ -76,7 +88,6 @@ func TestFollowersWithALowLevelAreSeeded(t *testing.T) {
 	for _, region := range r.Names {
 		r.awaitTrue(r.DSN(region), "SELECT total = 3.7 FROM prices")
 	}
-	r.upgrade(ctx, leader)
 	r.awaitNewestLevel()
 	r.writers.Stop()
 	r.AwaitEqual()

@@ -30,11 +30,12 @@ var (
 	release07 = release{"0.7", "d961a1f48864fc5f7d1c59c0995c4585dba7ad69", 13}
 	release08 = release{"0.8", "d856a3c87b45e71254b657b94634b3ea824882bb", 14}
 	release09 = release{"0.9", "8717ace94b70c2e91eaad38ca54533b0a256ad54", 15}
+	release10 = release{"0.10", "d6e2776f44304ffb0dcd016a253f266d565c7bc1", 16}
 
 	// previous is the only release that is upgraded region by region.
-	previous = release09
+	previous = release10
 	// older are upgraded with all sidecars stopped.
-	older = []release{release01, release02, release03, release04, release05, release06, release07, release08}
+	older = []release{release01, release02, release03, release04, release05, release06, release07, release08, release09}
 )
 
 // since reports whether a release has what another one brought.

@@ -12,12 +12,12 @@ import (
 	"quorate/sidecar/postgres/pgserver"
 )
 
-// The last release takes each name that ends in _test for that of a scratch database. Such databases stay whole and
-// writable in the leader and in a follower, while a new one is replicated, also to a region of that release.
+// Release 0.9 takes each name that ends in _test for that of a scratch database. Such databases stay whole and
+// writable in the leader and in a follower, while a new one is replicated.
 func TestScratchDatabasesOutlastTheirPattern(t *testing.T) {
-	ctx, r := found(t, previous)
+	ctx, r := found(t, release09)
 	leader := r.Leader()
-	follower, released := r.Others(leader)[0], r.Others(leader)[1]
+	follower := r.Others(leader)[0]
 	const writable = "SET default_transaction_read_only = off"
 	run := func(dsn, database string, statements ...string) (warnings string) {
 		t.Helper()
@@ -55,8 +55,7 @@ func TestScratchDatabasesOutlastTheirPattern(t *testing.T) {
 		r.awaitTrue(pgserver.WithDatabase(r.DSN(region), database), "SELECT to_regproc('quorate_guard') IS NOT NULL")
 	}
 
-	r.upgrade(ctx, follower)
-	r.upgrade(ctx, leader)
+	r.upgradeCold(ctx)
 	r.upgrade(ctx, leader) // the second start finds the guard of this release
 	if r.Leader() != leader {
 		r.HandOver(leader)
@@ -72,7 +71,7 @@ func TestScratchDatabasesOutlastTheirPattern(t *testing.T) {
 	run(gateway, "postgres", "CREATE DATABASE blood_test")
 	run(gateway, "blood_test", "CREATE TABLE results AS SELECT 1 AS id")
 	r.Command("database", "replicate", "old_test")
-	for _, region := range []string{follower, released} {
+	for _, region := range r.Others(leader) {
 		holds(region, "blood_test", 1)
 		holds(region, "old_test", 2)
 	}

@@ -9,6 +9,8 @@
 --
 -- In a body, ORIGINAL stands for the call of the built-in function. The wrappers of large objects have SQL bodies, which store
 -- its oid, so that no role needs to know it by name: see hide_originals. The others are in PL/pgSQL.
+--
+-- A wrapper that the last release lacks must wait for the newest log level, because that release would not remove it: see wrap_at_level.
 CREATE OR REPLACE FUNCTION quorate.wrappers() RETURNS TABLE (wrapper oid, name text, arguments text, body text)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $list$
     WITH shared AS (SELECT
@@ -44,19 +46,17 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $list$
     UNION ALL
     SELECT (16350 + w.number)::oid, w.name, w.arguments, w.body
       FROM shared, LATERAL (VALUES
-        (11, 'pg_logical_emit_message', 'boolean, text, text' || flush, true, emits),
-        (12, 'pg_logical_emit_message', 'boolean, text, bytea' || flush, true, emits),
-        -- The last release would not remove a wrapper that it does not know.
-        (24, 'inet_client_addr', '', quorate.at_newest_level(),
+        (11, 'pg_logical_emit_message', 'boolean, text, text' || flush, emits),
+        (12, 'pg_logical_emit_message', 'boolean, text, bytea' || flush, emits),
+        (24, 'inet_client_addr', '',
             'IF current_setting(''quorate.unmutes'', true) IS NULL THEN RETURN ORIGINAL; END IF; RETURN quorate.gateway_client_addr();'),
-        (25, 'setval', 'regclass, bigint', quorate.at_newest_level(), sets),
-        (26, 'setval', 'regclass, bigint, boolean', quorate.at_newest_level(), sets)
-      ) w (number, name, arguments, due, body) WHERE w.due
+        (25, 'setval', 'regclass, bigint', sets),
+        (26, 'setval', 'regclass, bigint, boolean', sets)
+      ) w (number, name, arguments, body)
     UNION ALL
     SELECT (16350 + c.number)::oid, c.name, '',
            format('IF quorate.is_sidecar() THEN RETURN ORIGINAL; END IF; RETURN coalesce(quorate.follower_snapshot(%L)::text::%s, ORIGINAL);', c.name, c.result)
       FROM (VALUES (31, 'pg_current_snapshot', 'pg_snapshot'), (32, 'txid_current_snapshot', 'txid_snapshot')) c (number, name, result)
-     WHERE quorate.at_newest_level()
     UNION ALL
     SELECT (16350 + s.number)::oid, s.name, s.arguments, format('IF NOT quorate.is_sidecar() THEN PERFORM quorate.require_own_id(%s, %L); END IF; %s', s.id, s.name, s.answer)
       FROM (VALUES
@@ -64,7 +64,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $list$
         (28, 'txid_status', 'bigint', '$1', 'RETURN ORIGINAL;'),
         (29, 'pg_xact_commit_timestamp', 'xid', 'quorate.whole_id($1)', 'RETURN ORIGINAL;'),
         (30, 'pg_xact_commit_timestamp_origin', 'xid', 'quorate.whole_id($1)', 'SELECT * INTO "timestamp", roident FROM ORIGINAL;')
-      ) s (number, name, arguments, id, answer) WHERE quorate.at_newest_level()
+      ) s (number, name, arguments, id, answer)
     UNION ALL
     SELECT (16350 + r.number)::oid, r.name, '', format('IF current_setting(''quorate.unmutes'', true) IS NOT NULL THEN '
                'IF quorate.followed_shard() IS NOT NULL THEN %s END IF; END IF; RETURN ORIGINAL;', replace(r.answer, 'REFUSE', format('PERFORM quorate.refuse_position(%L)', r.name)))
@@ -79,7 +79,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $list$
         (-7, 'pg_last_xact_replay_timestamp', 'RETURN quorate.replayed_until(quorate.followed_shard());'),
         (-8, 'pg_is_wal_replay_paused', 'RETURN false;'),
         (-9, 'pg_get_wal_replay_pause_state', 'RETURN ''not paused'';')
-      ) r (number, name, answer) WHERE quorate.at_newest_level()
+      ) r (number, name, answer)
     UNION ALL
     SELECT (16350 + o.number)::oid, o.name, o.arguments, format('IF quorate.is_sidecar() THEN %1$s ORIGINAL; ELSE %1$s %2$s; END IF;', o.verb, o.call)
       FROM (VALUES
@@ -271,8 +271,8 @@ BEGIN
         PERFORM quorate.move_privileges(f.oid, f.wrapper);
         changed := true;
     END LOOP;
-    IF changed THEN -- as it is when the newest level is reached. The last release looks for the originals in pg_catalog.
-        PERFORM quorate.hide_originals(quorate.at_newest_level());
+    IF changed THEN
+        PERFORM quorate.hide_originals(true);
         PERFORM quorate.rebind_calls(array_agg(b.original), array_agg(b.wrapper)) FROM quorate.wrapped_builtins b;
     END IF;
     PERFORM quorate.align_wrapped(), quorate.bypass_wrappers();

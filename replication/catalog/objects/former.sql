@@ -3,7 +3,7 @@
 -- a region may return to the last release until the level has risen. Each statement must be safe to repeat.
 
 -- Replay goes by what an entry holds, so a follower can apply an old backlog at this level. The row's xmin is the time of the
--- last rise, which unsent_changes reads.
+-- last rise, which unsent_changes and topics.sql read.
 UPDATE quorate.level SET level = /* catalog.LevelMin */ WHERE level < /* catalog.LevelMin */;
 
 -- A database without shards may have skipped version 9.

@@ -3,7 +3,7 @@
 -- See docs/decisions/operations.md#quorate-sets-their-privileges.
 
 -- public_functions names the functions of schema quorate that every role may call. A function needs that if the manual has
--- it, or if the fence, an event trigger or a wrapper calls it with the client's rights. Release 0.9 relies on the others.
+-- it, or if the fence, an event trigger or a wrapper calls it with the client's rights.
 CREATE OR REPLACE FUNCTION quorate.public_functions() RETURNS name[] LANGUAGE sql IMMUTABLE RETURN '{
     applied_slot, leader, orphan_queries, outcome, read_after, shard_of, trace, transaction_id,
     committed_in, log_complete, log_named, log_of, namesakes, parse_transaction_id, shard,
@@ -20,11 +20,7 @@ CREATE OR REPLACE FUNCTION quorate.public_functions() RETURNS name[] LANGUAGE sq
     all_relations, crossings, answer, has_consumers, slot_answer, follower_snapshot, own_snapshot,
     backends, client_addr, gateway_client_addr, readable_among, require_own_id, whole_id, xact_status,
     followed_shard, refuse_position, replayed_until, wal_insert_lsn,
-    can_renumber, columns, command_types, definition, detached, emptied_first, extensions, family, first_word,
-    foreign_options, index_starts, is_replaced, named_in, new_columns, next_in_batch, next_in_execute, only_statement, options,
-    outer_context, own_log, path_within, reached, refuse_copies, refuse_ddl, refuse_early, refuse_half_detached, refuse_on_temporary, refuse_ours,
-    refuse_reach, refuse_subscription, scripted, send_globals, sent_settings, settings_read, source_of, this_statement, type_family,
-    updates_extension, with_session_user, with_temporary_functions, without_concurrently
+    family, is_replaced, named_in, outer_context, reached, refuse_ours, refuse_subscription, sent_settings, settings_read, source_of
 }'::pg_catalog.name[];
 
 -- due_privileges lists the privileges on an object, other than those of its owner. Grantee 0 is PUBLIC. The sidecar logs in as
@@ -38,7 +34,8 @@ LANGUAGE sql STABLE AS $$
     SELECT p.grantee, pg_catalog.unnest(p.privileges::text[]) FROM (VALUES
         (0::oid, '{USAGE}', kind = 'SCHEMA'),
         (0, '{EXECUTE}', kind = 'FUNCTION' AND (schema <> 'quorate' OR name = ANY (quorate.public_functions()))),
-        (0, '{SELECT}', kind = 'TABLE' AND name ~ '^(clients|crossing|lag|log|log_holds|log_mark|problems|regions|shards|slots|status|open_view|gate_[0-9]+_view)$'), -- the last for the fences of 0.9
+        -- The fences that release 0.9 has stored read gate_N_view, until place_shard has replaced them.
+        (0, '{SELECT}', kind = 'TABLE' AND name ~ '^(clients|crossing|lag|log|log_holds|log_mark|problems|regions|shards|slots|status|open_view|gate_[0-9]+_view)$'),
         (0, '{SELECT}', kind = 'SEQUENCE' AND name IN ('brake', 'opened', 'opened_below', 'reached')),
         ('pg_monitor'::pg_catalog.regrole, '{SELECT}', kind = 'TABLE' AND name = 'history'),
         (sidecar, '{SELECT}', kind = 'TABLE' AND name ~ '^(level|open|shard|slot_state|version|gate_[0-9]+)$'),

@@ -28,14 +28,13 @@ BEGIN
 END $$;
 
 -- try_join gives schemas their rows, and says what is in the way. needs_fold is true if a partitioned table would span shards, whose
--- other partitions then need triggers too, or if some region could not read the entries.
+-- other partitions then need triggers too.
 CREATE OR REPLACE FUNCTION quorate.try_join(shard text, schemas text[], OUT needs_fold boolean, OUT crossings text)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     relations CONSTANT oid[] := quorate.relations_in(schemas);
 BEGIN
-    needs_fold := NOT quorate.at_newest_level()
-        OR NOT ARRAY(SELECT t.relid::oid FROM (SELECT DISTINCT pg_partition_root(r) FROM unnest(relations) r) p (root), pg_partition_tree(p.root) t) <@ relations;
+    needs_fold := NOT ARRAY(SELECT t.relid::oid FROM (SELECT DISTINCT pg_partition_root(r) FROM unnest(relations) r) p (root), pg_partition_tree(p.root) t) <@ relations;
     INSERT INTO quorate.joining SELECT unnest(schemas), shard ON CONFLICT (schema) DO UPDATE SET shard = excluded.shard;
     SELECT coalesce(string_agg(DISTINCT quorate.describe_crossing(c.what, c.one::text, c.shard, c.other::text, c.other_shard), E'\n'), '') INTO crossings
       FROM quorate.crossings(ARRAY(SELECT DISTINCT unnest(relations || quorate.built_upon(relations)))) c WHERE try_join.shard IN (c.shard, c.other_shard);

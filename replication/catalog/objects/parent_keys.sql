@@ -8,7 +8,7 @@
 CREATE OR REPLACE FUNCTION quorate.is_shared(parent oid) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 BEGIN
-    RETURN quorate.at_newest_level() AND NOT EXISTS (
+    RETURN NOT EXISTS (
         SELECT FROM unnest(quorate.family(parent)) m, LATERAL (SELECT j.shard FROM quorate.joinable j WHERE j.oid = m OFFSET 0) j,
                LATERAL (SELECT c.relpersistence, c.relispartition FROM pg_class c WHERE c.oid = m OFFSET 0) c
          WHERE (m = parent OR c.relispartition) AND (j.shard IS NOT NULL OR c.relpersistence <> 'p'));

@@ -72,7 +72,7 @@ LANGUAGE plpgsql AS $$
 DECLARE
     plain CONSTANT regtype[] := '{bool,int2,int4,int8,numeric,float4,float8,text,bpchar,bytea,uuid,date,time,timestamp,timestamptz,inet}';
 BEGIN
-    IF NOT quorate.at_newest_level() OR current_setting('transaction_isolation') <> 'read committed' OR quorate.reading_runs_code(relation)
+    IF current_setting('transaction_isolation') <> 'read committed' OR quorate.reading_runs_code(relation)
        OR NOT EXISTS (SELECT FROM pg_class c JOIN pg_am m ON m.oid = c.relam WHERE c.oid = relation AND m.amname = 'heap')
        OR EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = relation AND d.deptype = 'e') THEN
         RETURN NULL;

@@ -140,8 +140,9 @@ BEGIN
         RETURN;
     ELSIF NOT quorate.is_own(changed.xmin) THEN
         RETURN;
-    ELSIF NOT quorate.at_newest_level()
-       OR quorate.gate(quorate.shard_of(sequence)) IS DISTINCT FROM coalesce(nullif(current_setting('quorate.wrote', true), ''), quorate.shard()) THEN
+    ELSIF NOT EXISTS (SELECT FROM quorate.identity) THEN
+        RETURN; -- the database is only prepared, and has no log
+    ELSIF quorate.gate(quorate.shard_of(sequence)) IS DISTINCT FROM coalesce(nullif(current_setting('quorate.wrote', true), ''), quorate.shard()) THEN
         RETURN;
     END IF;
     EXECUTE format('SELECT jsonb_build_object(''schema'', $1, ''name'', $2, ''value'', last_value, ''called'', is_called) FROM %s', sequence)

@@ -40,7 +40,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     shown int8multirange;
 BEGIN
-    IF NOT quorate.at_newest_level() OR EXISTS (SELECT FROM quorate.shard s WHERE s.apart) OR NOT quorate.is_open() THEN
+    IF EXISTS (SELECT FROM quorate.shard s WHERE s.apart) OR NOT quorate.is_open() THEN
         RETURN;
     END IF;
     SELECT int8multirange(int8range(0, pg_snapshot_xmax(s)::text::bigint)) - quorate.id_ranges(ARRAY(SELECT x::text::bigint FROM pg_snapshot_xip(s) x))
@@ -116,6 +116,9 @@ BEGIN
     -- A reader of quorate.open is in the way of the fence, so a follower does not look there.
     IF sent.own IS NOT FALSE THEN
         IF sent.own IS NULL THEN
+            IF NOT EXISTS (SELECT FROM quorate.identity) THEN
+                RETURN NULL; -- the database is only prepared, and follows nobody
+            END IF;
             PERFORM quorate.want_snapshot();
         END IF;
         IF EXISTS (SELECT FROM quorate.open o WHERE o.postmaster_start = pg_postmaster_start_time()) THEN

@@ -16,6 +16,8 @@ BEGIN
       LEFT JOIN quorate.opening o ON o.shard = led.log WHERE led.log IS NOT NULL;
     IF id >= since THEN
         RETURN;
+    ELSIF NOT EXISTS (SELECT FROM quorate.identity) THEN
+        RETURN; -- the database is only prepared, so all ids are its server's
     END IF;
     RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = format('%s cannot answer for transaction %s in this region', asker, id),
         DETAIL = CASE WHEN since IS NULL THEN 'This region takes no writes' ELSE 'The id is older than this region''s leadership' END || ', so another server may have assigned the id.',

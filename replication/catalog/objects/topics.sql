@@ -41,9 +41,14 @@ CREATE TABLE IF NOT EXISTS quorate.topic (
 );
 ALTER TABLE quorate.topic ENABLE ROW LEVEL SECURITY;
 
--- Below the newest level the last release may have run meanwhile, and what it saw is no change.
+-- A value whose hash differs from seen counts as a change, and the leader gives it to every region. So a transaction that sets the log
+-- level takes the present values as seen: the database is new, or comes from a release that did not watch them. Any other upgrade
+-- keeps seen, because a change may be waiting to be sent.
+--
+-- A release that adds a field to a topic changes its hash. It must renew seen when the field begins to count, or its upgrade gives
+-- every region the leader's value, such as the superuser's password.
 INSERT INTO quorate.topic (name, seen) SELECT o.name, pg_catalog.jsonb_hash_extended(o.value, 0) FROM quorate.own_topics() o
-    ON CONFLICT (name) DO UPDATE SET seen = excluded.seen WHERE NOT quorate.at_newest_level();
+    ON CONFLICT (name) DO UPDATE SET seen = excluded.seen WHERE quorate.is_own((SELECT l.xmin FROM quorate.level l));
 
 -- changed_topics returns those whose values were changed on this server since a state was last sent or applied.
 CREATE OR REPLACE FUNCTION quorate.changed_topics() RETURNS TABLE (name text, value jsonb, hash bigint)
@@ -56,7 +61,6 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.note_topics(shared boolean) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    shared := shared AND quorate.at_newest_level();
     UPDATE quorate.topic t SET seen = c.hash, pending = t.pending AND (t.intended OR NOT shared),
            latest = CASE WHEN shared AND NOT t.intended THEN c.value ELSE t.latest END
       FROM quorate.changed_topics() c WHERE c.name = t.name;
@@ -66,7 +70,7 @@ END $$;
 CREATE OR REPLACE FUNCTION quorate.with_topics(state jsonb) RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF NOT quorate.at_newest_level() OR quorate.is_further() OR (SELECT g.without_roles FROM quorate.globals g) THEN
+    IF quorate.is_further() OR (SELECT g.without_roles FROM quorate.globals g) THEN
         RETURN state;
     END IF;
     RETURN jsonb_set(state, '{server,topics}', (

@@ -1,3 +1,3 @@
 -- A database that is about to be loaded gets the wrappers too, because its defaults and views are to call them. After the load
--- this file runs again, and adds only those of the database's log level.
+-- this file runs again, and adds those that wait for the database's log level.
 SELECT quorate.wrap_builtins();

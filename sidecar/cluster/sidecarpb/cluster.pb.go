@@ -291,19 +291,15 @@ func (x *ProbeReply) GetDatabase() string {
 }
 
 type PrepareRequest struct {
-	state           protoimpl.MessageState `protogen:"open.v1"`
-	Cluster         string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	ClusterId       uint64                 `protobuf:"fixed64,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	ReplicaId       uint32                 `protobuf:"varint,3,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
-	Membership      []byte                 `protobuf:"bytes,4,opt,name=membership,proto3" json:"membership,omitempty"`                                     // the first one
-	Origin          string                 `protobuf:"bytes,5,opt,name=origin,proto3" json:"origin,omitempty"`                                             // region whose database the others start from; empty: all start empty
-	LogLevel        uint32                 `protobuf:"varint,6,opt,name=log_level,json=logLevel,proto3" json:"log_level,omitempty"`                        // what the log may hold from the first entry on
-	ReadOnlyDefault bool                   `protobuf:"varint,7,opt,name=read_only_default,json=readOnlyDefault,proto3" json:"read_only_default,omitempty"` // see JoinReply
-	KeepsSessions   bool                   `protobuf:"varint,8,opt,name=keeps_sessions,json=keepsSessions,proto3" json:"keeps_sessions,omitempty"`         // see JoinReply
-	KeepsSafely     bool                   `protobuf:"varint,9,opt,name=keeps_safely,json=keepsSafely,proto3" json:"keeps_safely,omitempty"`               // see JoinReply
-	FoundedAt       uint32                 `protobuf:"varint,10,opt,name=founded_at,json=foundedAt,proto3" json:"founded_at,omitempty"`                    // see JoinReply
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	ClusterId     uint64                 `protobuf:"fixed64,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	ReplicaId     uint32                 `protobuf:"varint,3,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	Membership    []byte                 `protobuf:"bytes,4,opt,name=membership,proto3" json:"membership,omitempty"`              // the first one
+	Origin        string                 `protobuf:"bytes,5,opt,name=origin,proto3" json:"origin,omitempty"`                      // region whose database the others start from; empty: all start empty
+	LogLevel      uint32                 `protobuf:"varint,6,opt,name=log_level,json=logLevel,proto3" json:"log_level,omitempty"` // what the log may hold from the first entry on
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PrepareRequest) Reset() {
@@ -374,34 +370,6 @@ func (x *PrepareRequest) GetOrigin() string {
 func (x *PrepareRequest) GetLogLevel() uint32 {
 	if x != nil {
 		return x.LogLevel
-	}
-	return 0
-}
-
-func (x *PrepareRequest) GetReadOnlyDefault() bool {
-	if x != nil {
-		return x.ReadOnlyDefault
-	}
-	return false
-}
-
-func (x *PrepareRequest) GetKeepsSessions() bool {
-	if x != nil {
-		return x.KeepsSessions
-	}
-	return false
-}
-
-func (x *PrepareRequest) GetKeepsSafely() bool {
-	if x != nil {
-		return x.KeepsSafely
-	}
-	return false
-}
-
-func (x *PrepareRequest) GetFoundedAt() uint32 {
-	if x != nil {
-		return x.FoundedAt
 	}
 	return 0
 }
@@ -591,18 +559,13 @@ func (x *JoinRequest) GetProcess() uint64 {
 }
 
 type JoinReply struct {
-	state      protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId  uint64                 `protobuf:"fixed64,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	ReplicaId  uint32                 `protobuf:"varint,2,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
-	Membership []byte                 `protobuf:"bytes,3,opt,name=membership,proto3" json:"membership,omitempty"` // as of the entry that added the replica
-	// Release 0.9 chooses its defaults by this field and the last three, which select today's.
-	ReadOnlyDefault bool           `protobuf:"varint,4,opt,name=read_only_default,json=readOnlyDefault,proto3" json:"read_only_default,omitempty"`
-	Predecessors    []*Predecessor `protobuf:"bytes,5,rep,name=predecessors,proto3" json:"predecessors,omitempty"`
-	KeepsSessions   bool           `protobuf:"varint,6,opt,name=keeps_sessions,json=keepsSessions,proto3" json:"keeps_sessions,omitempty"`
-	KeepsSafely     bool           `protobuf:"varint,7,opt,name=keeps_safely,json=keepsSafely,proto3" json:"keeps_safely,omitempty"`
-	FoundedAt       uint32         `protobuf:"varint,8,opt,name=founded_at,json=foundedAt,proto3" json:"founded_at,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     uint64                 `protobuf:"fixed64,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	ReplicaId     uint32                 `protobuf:"varint,2,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	Membership    []byte                 `protobuf:"bytes,3,opt,name=membership,proto3" json:"membership,omitempty"` // as of the entry that added the replica
+	Predecessors  []*Predecessor         `protobuf:"bytes,5,rep,name=predecessors,proto3" json:"predecessors,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JoinReply) Reset() {
@@ -656,39 +619,11 @@ func (x *JoinReply) GetMembership() []byte {
 	return nil
 }
 
-func (x *JoinReply) GetReadOnlyDefault() bool {
-	if x != nil {
-		return x.ReadOnlyDefault
-	}
-	return false
-}
-
 func (x *JoinReply) GetPredecessors() []*Predecessor {
 	if x != nil {
 		return x.Predecessors
 	}
 	return nil
-}
-
-func (x *JoinReply) GetKeepsSessions() bool {
-	if x != nil {
-		return x.KeepsSessions
-	}
-	return false
-}
-
-func (x *JoinReply) GetKeepsSafely() bool {
-	if x != nil {
-		return x.KeepsSafely
-	}
-	return false
-}
-
-func (x *JoinReply) GetFoundedAt() uint32 {
-	if x != nil {
-		return x.FoundedAt
-	}
-	return 0
 }
 
 // Predecessor is a cluster that a recovery has replaced.
@@ -830,8 +765,8 @@ type RegionReply struct {
 	Databases       []string               `protobuf:"bytes,100,rep,name=databases,proto3" json:"databases,omitempty"`                         // that it replicates, the first one first
 	LogBytes        uint64                 `protobuf:"varint,115,opt,name=log_bytes,json=logBytes,proto3" json:"log_bytes,omitempty"`          // the size of its log on disk
 	VoidEntries     uint64                 `protobuf:"varint,116,opt,name=void_entries,json=voidEntries,proto3" json:"void_entries,omitempty"` // the void entries that it has delivered since its start
-	LevelRaised     bool                   `protobuf:"varint,117,opt,name=level_raised,json=levelRaised,proto3" json:"level_raised,omitempty"` // its log_level may stem from the installation, and says nothing about the cluster before the upgrade
-	CaughtUp        *bool                  `protobuf:"varint,118,opt,name=caught_up,json=caughtUp,proto3,oneof" json:"caught_up,omitempty"`    // see admin.RegionStatus; the last release does not send it
+	LevelRaised     bool                   `protobuf:"varint,117,opt,name=level_raised,json=levelRaised,proto3" json:"level_raised,omitempty"` // its database was raised from below upgrade.ValuesLevel, so its log_level says nothing about the cluster before the upgrade
+	CaughtUp        *bool                  `protobuf:"varint,118,opt,name=caught_up,json=caughtUp,proto3,oneof" json:"caught_up,omitempty"`    // see admin.RegionStatus; release 0.10 must find it also if it is false
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1655,7 +1590,7 @@ const file_cluster_proto_rawDesc = "" +
 	"membership\x12\x18\n" +
 	"\aprocess\x18\t \x01(\x06R\aprocess\x12\x1a\n" +
 	"\bdatabase\x18\n" +
-	" \x01(\tR\bdatabase\"\xd2\x02\n" +
+	" \x01(\tR\bdatabase\"\xc3\x01\n" +
 	"\x0ePrepareRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1d\n" +
 	"\n" +
@@ -1666,13 +1601,7 @@ const file_cluster_proto_rawDesc = "" +
 	"membership\x18\x04 \x01(\fR\n" +
 	"membership\x12\x16\n" +
 	"\x06origin\x18\x05 \x01(\tR\x06origin\x12\x1b\n" +
-	"\tlog_level\x18\x06 \x01(\rR\blogLevel\x12*\n" +
-	"\x11read_only_default\x18\a \x01(\bR\x0freadOnlyDefault\x12%\n" +
-	"\x0ekeeps_sessions\x18\b \x01(\bR\rkeepsSessions\x12!\n" +
-	"\fkeeps_safely\x18\t \x01(\bR\vkeepsSafely\x12\x1d\n" +
-	"\n" +
-	"founded_at\x18\n" +
-	" \x01(\rR\tfoundedAt\"\x0e\n" +
+	"\tlog_level\x18\x06 \x01(\rR\blogLevelJ\x04\b\a\x10\v\"\x0e\n" +
 	"\fPrepareReply\"0\n" +
 	"\x0fActivateRequest\x12\x1d\n" +
 	"\n" +
@@ -1682,7 +1611,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\"\n" +
 	"\rlog_level_max\x18\x03 \x01(\rR\vlogLevelMax\x12\x18\n" +
-	"\aprocess\x18\x04 \x01(\x06R\aprocess\"\xc0\x02\n" +
+	"\aprocess\x18\x04 \x01(\x06R\aprocess\"\xb7\x01\n" +
 	"\tJoinReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x1d\n" +
@@ -1690,13 +1619,8 @@ const file_cluster_proto_rawDesc = "" +
 	"replica_id\x18\x02 \x01(\rR\treplicaId\x12\x1e\n" +
 	"\n" +
 	"membership\x18\x03 \x01(\fR\n" +
-	"membership\x12*\n" +
-	"\x11read_only_default\x18\x04 \x01(\bR\x0freadOnlyDefault\x12@\n" +
-	"\fpredecessors\x18\x05 \x03(\v2\x1c.quorate.sidecar.PredecessorR\fpredecessors\x12%\n" +
-	"\x0ekeeps_sessions\x18\x06 \x01(\bR\rkeepsSessions\x12!\n" +
-	"\fkeeps_safely\x18\a \x01(\bR\vkeepsSafely\x12\x1d\n" +
-	"\n" +
-	"founded_at\x18\b \x01(\rR\tfoundedAt\"S\n" +
+	"membership\x12@\n" +
+	"\fpredecessors\x18\x05 \x03(\v2\x1c.quorate.sidecar.PredecessorR\fpredecessorsJ\x04\b\x04\x10\x05J\x04\b\x06\x10\t\"S\n" +
 	"\vPredecessor\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12%\n" +

@@ -1,9 +1,7 @@
 package upgrade
 
 import (
-	"context"
 	"fmt"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -11,11 +9,10 @@ import (
 
 	"quorate/paxosgroup"
 	"quorate/replication/catalog"
-	"quorate/sidecar/cluster/sidecarpb"
 )
 
 // lastRelease is the release whose log level is catalog.LevelMin.
-const lastRelease = "0.9"
+const lastRelease = "0.10"
 
 // AnswerWithin bounds a question about another region's release. It may have to open the connection.
 const AnswerWithin = 3 * time.Second
@@ -29,49 +26,10 @@ func CheckRelease(region string, logLevelMax uint32) error {
 	return nil
 }
 
-// Door admits the replicas with which this one may exchange messages.
-type Door struct {
-	// Ask returns the answers of the regions that may have a replica.
-	Ask func(context.Context, paxosgroup.ReplicaID) []*sidecarpb.RegionReply
-
-	mu       sync.Mutex
-	admitted map[paxosgroup.ReplicaID]uint64 // the start of each replica that was asked, by its random number
-}
-
-// Admit is for peer.Config. The hello of the last release states no level, like those before it, so such a replica is
-// asked, once for each of its starts.
-func (d *Door) Admit(replica paxosgroup.ReplicaID, start uint64, logLevelMax uint32) error {
-	if logLevelMax != 0 {
-		return refusal(CheckRelease(fmt.Sprintf("with replica %d", replica), logLevelMax))
+// Admit is for peer.Config. It keeps the replicas of older releases, whose hello states no level, out of the consensus groups.
+func Admit(replica paxosgroup.ReplicaID, logLevelMax uint32) error {
+	if err := CheckRelease(fmt.Sprintf("with replica %d", replica), logLevelMax); err != nil {
+		return status.Error(codes.FailedPrecondition, err.Error())
 	}
-	d.mu.Lock()
-	known := start != 0 && d.admitted[replica] == start
-	d.mu.Unlock()
-	if known {
-		return nil
-	}
-	// The question outlasts the stream, so that on a slow link the next stream finds the answer.
-	for _, answer := range d.Ask(context.Background(), replica) {
-		if paxosgroup.ReplicaID(answer.ReplicaId) != replica {
-			continue
-		}
-		if err := CheckRelease(answer.Region, answer.LogLevelMax); err != nil {
-			return refusal(err)
-		}
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		if d.admitted == nil {
-			d.admitted = map[paxosgroup.ReplicaID]uint64{}
-		}
-		d.admitted[replica] = start
-		return nil
-	}
-	return status.Errorf(codes.Unavailable, "replica %d has not answered which release it runs: check that the regions reach each other at listen.peer", replica)
-}
-
-func refusal(err error) error {
-	if err == nil {
-		return nil
-	}
-	return status.Error(codes.FailedPrecondition, err.Error())
+	return nil
 }

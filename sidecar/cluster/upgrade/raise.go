@@ -9,14 +9,18 @@ import (
 	"quorate/sidecar/cluster/sidecarpb"
 )
 
-// Raise records that the installation has raised a database to catalog.LevelMin. It is stored in identity.json.
+// ValuesLevel is the log level from which followers store the leader's generated values. Release 0.9 could leave a seeded
+// database below it. A database that has this level, but is behind its cluster's, has only not yet replayed the rise.
+const ValuesLevel = 15
+
+// Raise records that the installation has raised a database from below ValuesLevel. It is stored in identity.json.
 type Raise struct {
 	Incarnation paxosgroup.Incarnation `json:"incarnation"`
 	From        int                    `json:"from"`
 	Scope       Scope                  `json:"scope,omitempty"`
 }
 
-// Scope says who was below catalog.LevelMin.
+// Scope says who was below ValuesLevel.
 type Scope string
 
 // The scopes.
@@ -29,10 +33,14 @@ const (
 // IsRaised reports whether the installation raises a database of this level.
 func IsRaised(level int) bool { return level < catalog.LevelMin }
 
+// ComputesValues reports whether a follower of this level computes generated values itself.
+func ComputesValues(level int) bool { return level < ValuesLevel }
+
 // ProvesNothing reports whether the level of this region says nothing about the cluster's level before the upgrade. r may be nil.
 func (r *Raise) ProvesNothing() bool { return r != nil && r.Scope != ThisRegion }
 
 // Before decides, by the answers of the other regions, whether a database may be raised, and returns the scope of that.
+// The scope matters only for a database below ValuesLevel.
 func Before(database catalog.Former, answers []*sidecarpb.RegionReply) (Scope, error) {
 	for _, a := range answers {
 		if err := CheckRelease(a.Region, a.LogLevelMax); err != nil {
@@ -40,18 +48,18 @@ func Before(database catalog.Former, answers []*sidecarpb.RegionReply) (Scope, e
 		}
 	}
 	rolling := slices.IndexFunc(answers, func(a *sidecarpb.RegionReply) bool { return a.LogLevelMax < catalog.LevelMax })
-	if rolling >= 0 && !slices.ContainsFunc(answers, provesLevel) {
+	if rolling >= 0 && !slices.ContainsFunc(answers, hasLastLevel) {
 		return Undecided, fmt.Errorf("the database is not upgraded, because it has log level %d, and an upgrade beside the release %s of region %s needs level %d: "+
 			"run that release in all regions until paxosctl status -o json shows this log_level, or stop all sidecars, then upgrade and start them",
 			database.Level, lastRelease, answers[rolling].Region, catalog.LevelMin)
 	}
-	if !database.OfLastRelease { // Its cluster cannot have reached the level.
+	if !database.Since09 { // Its cluster cannot have reached ValuesLevel.
 		return WholeCluster, nil
 	}
 	return ScopeOf(answers, false), nil
 }
 
-// ScopeOf returns the scope of a raise of the last release's database. leads says that this region takes writes.
+// ScopeOf returns the scope of a raise of a database of release 0.9 or a later one. leads says that this region takes writes.
 func ScopeOf(answers []*sidecarpb.RegionReply, leads bool) Scope {
 	switch {
 	case slices.ContainsFunc(answers, provesLevel):
@@ -62,5 +70,10 @@ func ScopeOf(answers []*sidecarpb.RegionReply, leads bool) Scope {
 	return Undecided
 }
 
-// provesLevel reports whether an answer shows that the cluster had catalog.LevelMin before the upgrade.
-func provesLevel(a *sidecarpb.RegionReply) bool { return !IsRaised(int(a.LogLevel)) && !a.LevelRaised }
+// provesLevel reports whether an answer shows that the cluster had ValuesLevel before the upgrade.
+func provesLevel(a *sidecarpb.RegionReply) bool {
+	return !ComputesValues(int(a.LogLevel)) && !a.LevelRaised
+}
+
+// hasLastLevel reports whether an answer shows that the cluster has reached catalog.LevelMin.
+func hasLastLevel(a *sidecarpb.RegionReply) bool { return !IsRaised(int(a.LogLevel)) && !a.LevelRaised }

@@ -1,14 +1,12 @@
 package upgrade
 
 import (
-	"context"
 	"strings"
 	"testing"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"quorate/paxosgroup"
 	"quorate/replication/catalog"
 	"quorate/sidecar/cluster/sidecarpb"
 )
@@ -16,38 +14,16 @@ import (
 const last, newest = catalog.LevelMin, catalog.LevelMax
 
 func TestDoor(t *testing.T) {
-	var answers []*sidecarpb.RegionReply
-	asked := 0
-	d := &Door{Ask: func(context.Context, paxosgroup.ReplicaID) []*sidecarpb.RegionReply { asked++; return answers }}
-	reads := func(replica, level uint32) []*sidecarpb.RegionReply {
-		return []*sidecarpb.RegionReply{{Region: "r2", ReplicaId: replica, LogLevelMax: level}}
-	}
-	for _, step := range []struct {
-		name    string
-		start   uint64
-		stated  uint32
-		answers []*sidecarpb.RegionReply
-		want    codes.Code
-		asks    int
-	}{
-		{name: "this release states its level", start: 1, stated: newest},
-		{name: "no answer admits nobody", start: 2, want: codes.Unavailable, asks: 1},
-		{name: "the answer of another replica counts for nothing", start: 2, answers: reads(3, last), want: codes.Unavailable, asks: 1},
-		{name: "the last release", start: 2, answers: reads(2, last), asks: 1},
-		{name: "its next stream", start: 2},
-		{name: "an older program has been started there", start: 3, answers: reads(2, last-1), want: codes.FailedPrecondition, asks: 1},
-		{name: "the first release knows no levels", answers: reads(2, 0), want: codes.FailedPrecondition, asks: 1},
-	} {
-		answers, asked = step.answers, 0
-		if err := d.Admit(2, step.start, step.stated); status.Code(err) != step.want || asked != step.asks {
-			t.Errorf("%s: %v after %d questions, want %v after %d", step.name, err, asked, step.want, step.asks)
+	for stated, want := range map[uint32]codes.Code{newest: codes.OK, last: codes.OK, last - 1: codes.FailedPrecondition, 0: codes.FailedPrecondition} {
+		if err := Admit(2, stated); status.Code(err) != want {
+			t.Errorf("a hello with level %d: %v, want %v", stated, err, want)
 		}
 	}
 }
 
 func TestBefore(t *testing.T) {
 	type answers = []*sidecarpb.RegionReply
-	older, low := catalog.Former{Level: last - 1}, catalog.Former{Level: 1, OfLastRelease: true}
+	older, low := catalog.Former{Level: ValuesLevel - 1}, catalog.Former{Level: 1, Since09: true}
 	raisedLeader := &sidecarpb.RegionReply{LogLevelMax: newest, LogLevel: last, LevelRaised: true, Writable: true}
 	for _, tc := range []struct {
 		name     string
@@ -60,6 +36,8 @@ func TestBefore(t *testing.T) {
 		{name: "its last region, under a leader that has joined since", database: older, answers: answers{{LogLevelMax: newest, LogLevel: last, Writable: true}}, want: WholeCluster},
 		{name: "an older sidecar runs", database: older, answers: answers{raisedLeader, {Region: "r3", LogLevelMax: last - 1}}, refusal: "region r3 is older than"},
 		{name: "the last release has not reached its level", database: low, answers: answers{{LogLevelMax: last, LogLevel: last - 1, Writable: true}}, refusal: "needs level"},
+		{name: "the last release still has the level of 0.9", database: catalog.Former{Level: ValuesLevel, Since09: true},
+			answers: answers{{LogLevelMax: last, LogLevel: ValuesLevel, Writable: true}}, refusal: "needs level"},
 		{name: "only its witness answers", database: low, answers: answers{{LogLevelMax: last}}, refusal: "needs level"},
 		{name: "the same cluster with all sidecars stopped", database: low, answers: answers{raisedLeader}, want: WholeCluster},
 		{name: "below a leader of the last release", database: low, answers: answers{{LogLevelMax: last, LogLevel: last, Writable: true}}, want: ThisRegion},

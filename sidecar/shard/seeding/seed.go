@@ -96,8 +96,8 @@ func (s *Seeder) Sources(ctx context.Context, above paxosgroup.Slot) []string {
 // rankSources takes the regions in the order of their answers, and so the nearest first. The leader comes last,
 // because it is the busiest. While the regions are known to differ it comes first: replay makes all followers
 // wrong in the same way, and they would copy the difference from each other. A region with stale indexes will
-// refuse, so it is asked only when its reason is all that is left to show. A follower of the last release whose
-// level is too low is never asked: it may have other values than the leader, and its copy would not show that.
+// refuse, so it is asked only when its reason is all that is left to show. A follower below the last release's
+// log level is never asked: it may have other values than the leader, and its copy would not show that.
 func rankSources(answers []admin.RegionStatus) []string {
 	var leaders, followers, refusing []string
 	for _, a := range answers {

@@ -7,7 +7,7 @@ import (
 )
 
 // nextRelease is the number of the release that this source will become. deploy/package/version.sh reads it too.
-const nextRelease = "0.10.0"
+const nextRelease = "0.11.0"
 
 // version is set by the linker in released builds.
 var version string

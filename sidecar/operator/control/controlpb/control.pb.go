@@ -30,7 +30,7 @@ const (
 	ChangeRequest_ACTION_SET          ChangeRequest_Action = 1 // shard gets leader as its preferred region
 	ChangeRequest_ACTION_MOVE         ChangeRequest_Action = 2 // shard, which may be main, gets one schema
 	ChangeRequest_ACTION_DROP         ChangeRequest_Action = 3
-	ChangeRequest_ACTION_MOVE_SEVERAL ChangeRequest_Action = 4 // the last release refuses it, and would take only the last schema of a move
+	ChangeRequest_ACTION_MOVE_SEVERAL ChangeRequest_Action = 4 // a move of more than one schema
 )
 
 // Enum value maps for ChangeRequest_Action.

@@ -1,0 +1,1 @@
+-- Version 21 stores nothing. A database gets it with log level 17, so that release 0.10 refuses it: see quorate.require_binary.
