@@ -119,7 +119,7 @@ func openShop(r *upgrading) *shop {
 	if r.from.since(release09) {
 		r.exec("INSERT INTO orders (price, quantity) VALUES (1.2345, 3), (1.2345, 5)",
 			"ALTER TABLE orders ALTER total TYPE numeric(12,4)", // Only the leader knows which rows keep their rounded total.
-			"CREATE VIEW visitors AS SELECT quorate.client_addr() AS known, inet_client_addr() AS address")
+			"CREATE VIEW visitors AS SELECT inet_client_addr() AS address")
 	}
 	return s
 }
