@@ -114,9 +114,6 @@ func (f *faultyFile) Size() (int64, error) {
 	return info.Size(), nil
 }
 
-//go:fix inline
-func ptr(s string) *string { return new(s) }
-
 func TestOneDirectoryFails(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -2,14 +2,8 @@ package sqltext
 
 import "strings"
 
-// These bits tell the digests of relations and of prepared statements from those of routines with the same names.
-const (
-	relationBit Name = 1 << 62
-	preparedBit Name = 1 << 61
-)
-
-// RelationOf returns the digest of a table or view, by its name in the catalog.
-func RelationOf(name string) Name { return NameOf(name) ^ relationBit }
+// preparedBit tells the digests of prepared statements from those of routines with the same names.
+const preparedBit Name = 1 << 61
 
 // PreparedOf returns the digest of a prepared statement's name.
 func PreparedOf(name string) Name { return NameOf(name) ^ preparedBit }
