@@ -62,7 +62,7 @@ func (s *Server) Rows(stream grpc.BidiStreamingServer[snapshotpb.RowsRequest, sn
 		return statusOf(err)
 	}
 	opened := &snapshotpb.RowsReply{Slot: exported.Slot, Shards: exported.Shards}
-	for _, f := range exported.Further {
+	for _, f := range exported.Further { // a caller of release 0.10 asks only for the databases in this list
 		opened.Further = append(opened.Further, &snapshotpb.FurtherDatabase{Id: uint64(f.ID), Name: f.Name})
 	}
 	s.cfg.Logger.Info("sending rows to another region", "slot", exported.Slot)
@@ -182,9 +182,8 @@ func (w *rowsWriter) flush() error {
 // Rows reads rows from another region's database, all at one slot. Only one goroutine
 // may use it.
 type Rows struct {
-	Slot    uint64
-	Shards  []byte            // as in Exported
-	Further []FurtherDatabase // that exist at Slot
+	Slot   uint64
+	Shards []byte // as in Exported
 
 	database entry.Database
 	stream   grpc.BidiStreamingClient[snapshotpb.RowsRequest, snapshotpb.RowsReply]
@@ -206,7 +205,7 @@ func OpenRows(ctx context.Context, client grpc.ClientConnInterface, clusterID st
 		}
 		reply, err := r.stream.Recv() // returns the error behind an EOF
 		if err == nil {
-			r.Slot, r.Shards, r.Further = reply.Slot, reply.Shards, furtherOf(reply.Further)
+			r.Slot, r.Shards = reply.Slot, reply.Shards
 		}
 		return err
 	}()
