@@ -41,7 +41,7 @@ var (
 // since reports whether a release has what another one brought.
 func (r release) since(other release) bool { return r.level >= other.level }
 
-var allReleases = flag.Bool("upgrade.release", false, "upgrade from all released commits, not only from the oldest and the previous one")
+var allReleases = flag.Bool("upgrade.release", false, "upgrade from all released commits, not only from the oldest and the last two")
 
 // skipUnlessAllReleases skips a test that only make test-release runs.
 func skipUnlessAllReleases(t *testing.T) {
@@ -52,11 +52,11 @@ func skipUnlessAllReleases(t *testing.T) {
 }
 
 // programsOf returns the directory of quorate and paxosctl of a release. Unless the flag asks
-// for all, it skips the test of a release that is neither the oldest nor the previous one.
+// for all, it skips the test of a release that is neither the oldest nor one of the last two.
 func programsOf(ctx context.Context, t *testing.T, from release) string {
 	t.Helper()
 	postgrestest.SkipIfShort(t)
-	if from != older[0] && from != previous {
+	if from != older[0] && from != older[len(older)-1] && from != previous {
 		skipUnlessAllReleases(t)
 	}
 	commit := from.commit
