@@ -12,7 +12,7 @@ import (
 func TestLargeObjects(t *testing.T) {
 	p := newTwo(t)
 	for _, conn := range []*pgx.Conn{p.here, p.there} {
-		postgrestest.Exec(t, conn, "SELECT quorate_lo_from_bytea(n, repeat('page', 2000)::bytea) FROM generate_series(1, 3) n")
+		postgrestest.Exec(t, conn, "SELECT pg_quorate_builtins.quorate_lo_from_bytea(n, repeat('page', 2000)::bytea) FROM generate_series(1, 3) n")
 	}
 	check := func(want ...bool) {
 		t.Helper()
@@ -23,7 +23,7 @@ func TestLargeObjects(t *testing.T) {
 		}
 	}
 	check(true, true)
-	postgrestest.Exec(t, p.there, "SELECT quorate_lo_put(2, 7999, 'other')")
+	postgrestest.Exec(t, p.there, "SELECT pg_quorate_builtins.quorate_lo_put(2, 7999, 'other')")
 	check(true, false)
 	p.repair(p.table("pg_largeobject"), nil)
 	check(true, true)
