@@ -12,8 +12,8 @@ import (
 type history struct {
 	ballots    []balloted    // every value that a replica accepted, by slot and ballot
 	handed     []Delivered   // handed[s-1] is slot s, as first handed out
-	membership Membership    // of the first slot
-	sum        atomic.Uint64 // of all this; 0: not known yet
+	membership Membership    // membership is the one in force at the first slot
+	sum        atomic.Uint64 // sum caches the hash of the history; 0 means that it is not computed yet
 }
 
 // hash is that of a history which is not added to any more.

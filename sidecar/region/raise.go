@@ -21,8 +21,8 @@ import (
 // unfitForLevel is the Unfit of a region whose database was below the log level of its cluster.
 const unfitForLevel = "its database had a lower log level than the leader's, and may have other values"
 
-// prepareRaise fails if the database must stay as it is. Otherwise it records a level below upgrade.ValuesLevel,
-// which the installation is going to overwrite.
+// prepareRaise fails if the database must stay as it is. Otherwise it records the database's log level if that level
+// is below upgrade.ValuesLevel, because the installation overwrites the level.
 func (r *Region) prepareRaise(ctx context.Context, db *pgserver.Server, conn *pgx.Conn, member *cluster.Member, inc paxosgroup.Incarnation) error {
 	stop := r.endBlockers(ctx, db, conn)
 	former, err := catalog.ReadFormer(ctx, conn)

@@ -10,9 +10,9 @@
 //	run [NAME=VALUE…] PROGRAM [ARGUMENT…]
 //	setup [NAME=] PROGRAM [ARGUMENT…]
 //
-// The first form is a job for each folder: one process that runs the named tests. Without names, the line takes the tests
-// that no line names. ./FOLDER/... also takes the folders below, unless a line takes one of them by its own name, and
-// !./FOLDER leaves folders out. The word race adds the race detector, and worn gives the tests worn servers on PostgreSQL 15.
+// The first form is a job for each folder: one process that runs the named tests. A line without names takes the folder's
+// unnamed tests. ./FOLDER/... also takes the subfolders that no other line lists, and !./FOLDER leaves folders out.
+// The word race adds the race detector, and worn gives the tests worn servers on PostgreSQL 15.
 // The word verbose prints what the tests log, also if they pass.
 // A line with the word again owns no test, but repeats tests under other conditions, such as a flag or the race detector.
 // Without names, it repeats the folder's tests that do not belong to make test-release.
