@@ -1,11 +1,16 @@
 package gateway
 
 import (
+	"bytes"
+	"crypto/rand"
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"io"
 	"net"
+	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -212,4 +217,75 @@ func (c *client) welcome(s *session) error {
 		_, err = c.conn.Write(greeting)
 	}
 	return err
+}
+
+// authorityBytesMax is what the names of the CAs may take in a handshake, whose field for them holds less than 64 KiB.
+const authorityBytesMax = 60 << 10
+
+// acceptableAuthorities returns the CAs that the handshake names, as a server's does. Some drivers choose their certificate
+// by them, or withhold it. Which region will serve the client is not known yet, so they are those of all regions.
+// The pool has only their names, and verifies nothing. Without any, a client may send every certificate.
+func (g *Gateway) acceptableAuthorities() *x509.CertPool {
+	names := g.local.Authorities()
+	if g.cfg.Authorities != nil {
+		names = slices.Concat(names, g.cfg.Authorities())
+	}
+	pool, size, named := x509.NewCertPool(), 0, map[string]bool{}
+	for _, name := range names {
+		if !named[string(name)] {
+			named[string(name)], size = true, size+2+len(name)
+			pool.AddCert(&x509.Certificate{Raw: name, RawSubject: name})
+		}
+	}
+	if size == 0 || size > authorityBytesMax {
+		return nil
+	}
+	return pool
+}
+
+// origin returns what the region that serves a client has to know of its connection.
+func (g *Gateway) origin(c *client) routing.Client {
+	from := routing.Client{Gateway: g.cfg.Region.Region}
+	if tcp, is := c.raw.RemoteAddr().(*net.TCPAddr); is {
+		from.Address = netip.AddrPortFrom(tcp.AddrPort().Addr().Unmap(), tcp.AddrPort().Port())
+	}
+	if encrypted, is := c.conn.(wholeRecords); is {
+		from.TLS = true
+		for _, certificate := range encrypted.ConnectionState().PeerCertificates {
+			from.Certificates = append(from.Certificates, certificate.Raw)
+		}
+	}
+	return from
+}
+
+// prove asks the client for what the region demands.
+func (c *client) prove(a routing.Attempt) (*routing.Proof, error) {
+	if a.Demand() == routing.DemandSCRAM {
+		key, err := c.authenticate(a)
+		return &routing.Proof{Key: key}, err
+	}
+	proof := &routing.Proof{Key: make([]byte, sha256.Size)}
+	_, _ = rand.Read(proof.Key) // never fails
+	if a.Demand() == routing.DemandNothing {
+		return proof, nil
+	}
+	if _, encrypted := c.conn.(wholeRecords); !encrypted || a.Demand() != routing.DemandPassword {
+		return nil, refusal.New(refusal.CodeNotAuthorized, "the gateway cannot use the method of authentication that the server's region demands")
+	}
+	if err := c.send(&pgproto3.AuthenticationCleartextPassword{}); err != nil {
+		return nil, err
+	}
+	body, err := c.answer()
+	if err != nil {
+		return nil, err
+	}
+	password, rest, ended := bytes.Cut(body, []byte{0})
+	switch {
+	case !ended || len(rest) > 0:
+		return nil, refusal.New(refusal.CodeProtocol, "invalid password packet size")
+	case len(password) == 0:
+		return nil, refusal.New(refusal.CodePassword, "empty password returned by client")
+	}
+	proof.Password = password
+	return proof, nil
 }

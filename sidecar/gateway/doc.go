@@ -11,8 +11,8 @@
 // which may leave. Package flow decides when the client has to wait. At a planned transfer
 // (Gateway.Hold) a session is held between two transactions, and its state is copied to a session with
 // the next leader; package state reads and restores that. After a failover the session gets the state that was
-// read ahead of time (remember.go), with the changes that the tracker has followed since, and
-// package verdict says what became of its request (recover.go). Between two transactions a session also
+// read ahead of time (keeping.go), with the changes that the tracker has followed since, and
+// package verdict says what became of its request (failover.go). Between two transactions a session also
 // gets the notifications of other regions, from package notify. Package replicationslots stands between the
 // gateway and the server in the sessions of roles that may use the cluster's replication slots. Package databasecommand
 // has the leader make way for commands on databases. Package standby says what a follower must refuse, and package reach which
@@ -26,7 +26,7 @@
 //     One wait serves both.
 //  3. The commitWatch of package localserver marks it if the sidecar knows that no majority has the commit.
 //  4. The gate of package tracker, in the client's region, holds it if it has that mark, if the server has left
-//     the wait to the gateway, or if a cancel may have ended the wait. The session then waits (confirm.go).
+//     the wait to the gateway, or if a cancel may have ended the wait. The session then waits (request.go).
 //
 // What is always true:
 //

@@ -505,7 +505,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "linearizable reads do not ask",
 		breaks: "a read that is to be linearizable shows what its region has applied",
 		edits: []edit{
-			{"sidecar/gateway/reads.go", "return level{name: asked, since: time.Now}, nil", "return level{name: asked, since: func() time.Time {\n\t\t\tif ON {\n\t\t\t\treturn time.Time{}\n\t\t\t}\n\t\t\treturn time.Now()\n\t\t}}, nil"},
+			{"sidecar/gateway/reading.go", "return level{name: asked, since: time.Now}, nil", "return level{name: asked, since: func() time.Time {\n\t\t\tif ON {\n\t\t\t\treturn time.Time{}\n\t\t\t}\n\t\t\treturn time.Now()\n\t\t}}, nil"},
 		},
 		faults: "partition",
 	},
@@ -513,7 +513,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "the bound of a read is not kept",
 		breaks: "a read with a bound shows what its region has applied, however old",
 		edits: []edit{
-			{"sidecar/gateway/reads.go", "since: func() time.Time { return time.Now().Add(-d) }}, nil", "since: func() time.Time {\n\t\t\t\tif ON {\n\t\t\t\t\treturn time.Time{}\n\t\t\t\t}\n\t\t\t\treturn time.Now().Add(-d)\n\t\t\t}}, nil"},
+			{"sidecar/gateway/reading.go", "since: func() time.Time { return time.Now().Add(-d) }}, nil", "since: func() time.Time {\n\t\t\t\tif ON {\n\t\t\t\t\treturn time.Time{}\n\t\t\t\t}\n\t\t\t\treturn time.Now().Add(-d)\n\t\t\t}}, nil"},
 		},
 		faults: "partition",
 	},
@@ -545,8 +545,8 @@ var mutantsOfOneLog = []mutant{
 		name:   "open transactions outlive the leader",
 		breaks: "a transaction goes on with its locks in a region that leads no longer",
 		edits: []edit{
-			{"sidecar/gateway/hold.go", "\t\tcase <-leader.Ctx.Done():\n", "\t\tcase <-leader.Ctx.Done():\n\t\t\tif ON {\n\t\t\t\t<-ctx.Done()\n\t\t\t\treturn\n\t\t\t}\n"},
-			{"sidecar/gateway/notice.go", "\t\ts.flow.Freeze()\n", "\t\tif !ON {\n\t\t\ts.flow.Freeze()\n\t\t}\n"},
+			{"sidecar/gateway/transfer.go", "\t\tcase <-leader.Ctx.Done():\n", "\t\tcase <-leader.Ctx.Done():\n\t\t\tif ON {\n\t\t\t\t<-ctx.Done()\n\t\t\t\treturn\n\t\t\t}\n"},
+			{"sidecar/gateway/transfer.go", "\t\ts.flow.Freeze()\n", "\t\tif !ON {\n\t\t\ts.flow.Freeze()\n\t\t}\n"},
 		},
 		tests: []string{"sidecar/gateway TestGateway/moves_whole/open_transactions"},
 	},
@@ -554,7 +554,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "open transactions are not frozen",
 		breaks: "a transaction gets answers after its region has stopped waiting for it",
 		edits: []edit{
-			{"sidecar/gateway/notice.go", "if n.Step == routing.StepFreeze {", "if n.Step == routing.StepFreeze && !ON {"},
+			{"sidecar/gateway/transfer.go", "if n.Step == routing.StepFreeze {", "if n.Step == routing.StepFreeze && !ON {"},
 		},
 		tests: []string{"sidecar/gateway TestGateway/moves_whole/a_transfer_in_a_hurry"},
 	},
@@ -586,7 +586,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "own writes are not waited for",
 		breaks: "a session that is to see its role's writes shows what its region has applied",
 		edits: []edit{
-			{"sidecar/gateway/proxy.go", "\t\ts.last.set()\n", "\t\tif !ON {\n\t\t\ts.last.set()\n\t\t}\n"},
+			{"sidecar/gateway/request.go", "\t\ts.last.set()\n", "\t\tif !ON {\n\t\t\ts.last.set()\n\t\t}\n"},
 		},
 		faults: "partition",
 	},

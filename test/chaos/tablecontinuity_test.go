@@ -22,7 +22,7 @@ var mutantsOfContinuity = []mutant{
 		name:   "both servers notify after a move",
 		breaks: "a session that has moved gets its new server's notifications directly and through the stream",
 		edits: []edit{
-			{"sidecar/gateway/listen.go", "\t\tif l.listener.Relayed(name) {\n", "\t\tif !ON && l.listener.Relayed(name) {\n"},
+			{"sidecar/gateway/listening.go", "\t\tif l.listener.Relayed(name) {\n", "\t\tif !ON && l.listener.Relayed(name) {\n"},
 		},
 		tests: []string{"sidecar/gateway TestListen"},
 	},

@@ -134,7 +134,7 @@ var mutantsOfDifferences = []mutant{
 	{
 		name:   "prepared statements are judged once",
 		breaks: "a statement that was prepared before its routine got a LISTEN hears only its own server",
-		edits:  []edit{{"sidecar/gateway/listeners.go", "\t\t\ts.track.DoubtPrepared()\n", "\t\t\tif !ON {\n\t\t\t\ts.track.DoubtPrepared()\n\t\t\t}\n"}},
+		edits:  []edit{{"sidecar/gateway/listening.go", "\t\t\ts.track.DoubtPrepared()\n", "\t\t\tif !ON {\n\t\t\t\ts.track.DoubtPrepared()\n\t\t\t}\n"}},
 		tests:  []string{"sidecar/gateway TestListen"},
 	},
 	{

@@ -41,19 +41,19 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "safe keeps a lost transaction",
 		breaks: "a program that has not asked for it gets 40001 on an open connection",
-		edits:  []edit{{"sidecar/gateway/choice.go", "keep == config.KeepSafe && loses:", "!ON && keep == config.KeepSafe && loses:"}},
+		edits:  []edit{{"sidecar/gateway/keeping.go", "keep == config.KeepSafe && loses:", "!ON && keep == config.KeepSafe && loses:"}},
 		tests:  []string{"sidecar/gateway TestKeptSessions/choices"},
 	},
 	{
 		name:   "a failover is a serialization failure",
 		breaks: "a program that has no rule for 40001 takes a lost connection for an error of its own",
-		edits:  []edit{{"sidecar/gateway/choice.go", "if r.keep != config.KeepAlways {\n\t\treturn refusal.New(", "if !ON && r.keep != config.KeepAlways {\n\t\treturn refusal.New("}},
+		edits:  []edit{{"sidecar/gateway/keeping.go", "if r.keep != config.KeepAlways {\n\t\treturn refusal.New(", "if !ON && r.keep != config.KeepAlways {\n\t\treturn refusal.New("}},
 		tests:  []string{"sidecar/gateway TestFailoverLooksLikeCrash"},
 	},
 	{
 		name:   "a lost transaction has no id",
 		breaks: "a client whose session has ended cannot ask quorate.outcome",
-		edits:  []edit{{"sidecar/gateway/choice.go", "\tbecause := fmt.", "\tif ON {\n\t\tr.transaction = \"\"\n\t}\n\tbecause := fmt."}},
+		edits:  []edit{{"sidecar/gateway/keeping.go", "\tbecause := fmt.", "\tif ON {\n\t\tr.transaction = \"\"\n\t}\n\tbecause := fmt."}},
 		tests:  []string{"sidecar/gateway TestFailoverLooksLikeCrash"},
 	},
 	{
@@ -113,7 +113,7 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "an advisory lock survives",
 		breaks: "a session goes on without the lock that it believes to hold",
-		edits:  []edit{{"sidecar/gateway/unkept.go", "case k.immovable != nil:", "case !ON && k.immovable != nil:"}},
+		edits:  []edit{{"sidecar/gateway/keeping.go", "case k.immovable != nil:", "case !ON && k.immovable != nil:"}},
 		tests:  []string{"sidecar/gateway TestKeptSessions/obstacles"},
 	},
 	{
@@ -197,7 +197,7 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "a request outlives its client",
 		breaks: "a write that waits in the gateway runs although its connection is closed",
-		edits:  []edit{{"sidecar/gateway/proxy.go", "if waited && s.track.Runs(p)", "if !ON && waited && s.track.Runs(p)"}},
+		edits:  []edit{{"sidecar/gateway/request.go", "if waited && s.track.Runs(p)", "if !ON && waited && s.track.Runs(p)"}},
 		tests:  []string{"sidecar/gateway TestRequestsThatAreGivenUp/a_fresh_read"},
 	},
 	{
@@ -227,19 +227,19 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "a request does not end idleness",
 		breaks: "a client waits for a new leader behind idle sessions",
-		edits:  []edit{{"sidecar/gateway/proxy.go", "\t\t\tif runs {\n\t\t\t\ts.noteWaiting()", "\t\t\tif runs && !ON {\n\t\t\t\ts.noteWaiting()"}},
+		edits:  []edit{{"sidecar/gateway/request.go", "\t\t\tif runs {\n\t\t\t\ts.noteWaiting()", "\t\t\tif runs && !ON {\n\t\t\t\ts.noteWaiting()"}},
 		tests:  []string{"sidecar/gateway TestKeptSessions/who_waits_goes_first"},
 	},
 	{
 		name:   "a holder of a lock counts as idle",
 		breaks: "a client believes for long that it holds a lock which was lost with the leader",
-		edits:  []edit{{"sidecar/gateway/order.go", "if idle && changer != \"\" {", "if !ON && idle && changer != \"\" {"}},
+		edits:  []edit{{"sidecar/gateway/failover.go", "if idle && changer != \"\" {", "if !ON && idle && changer != \"\" {"}},
 		tests:  []string{"sidecar/gateway TestKeptSessions/an_idle_holder_of_a_lock"},
 	},
 	{
 		name:   "a cancelled request gets no end",
 		breaks: "asyncpg waits for ever after a timeout",
-		edits:  []edit{{"sidecar/gateway/farewell.go", "s.sayWhy(broken); cancelled {", "s.sayWhy(broken); cancelled && !ON {"}},
+		edits:  []edit{{"sidecar/gateway/ending.go", "s.sayWhy(broken); cancelled {", "s.sayWhy(broken); cancelled && !ON {"}},
 		tests:  []string{"sidecar/gateway TestGateway/cancels_a_commit"},
 	},
 	{

@@ -1,17 +1,24 @@
 package gateway
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"io"
+	"net"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"quorate/sidecar/gateway/flow"
 	"quorate/sidecar/gateway/readbuffer"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/tracker"
+	"quorate/tracing/wait"
 )
 
 // run copies until the session has ended. end ends what moves it.
@@ -354,4 +361,177 @@ func (s *session) successor(b *routing.Backend, why error) *routing.Backend {
 	}
 	s.await(func(at flow.Position) bool { return s.flow.FateIsKnown(at, s.backend != b) })
 	return s.backend
+}
+
+// cancelledWait is how long the gateway waits for a commit that the client has cancelled.
+const cancelledWait = time.Second
+
+// awaitCommit waits for a commit that the server has not waited for. It returns false when the session
+// is over.
+func (s *session) awaitCommit() bool {
+	ctx, cancel := context.WithCancel(s.ctx)
+	defer cancel()
+	s.mu.Lock()
+	b, wait := s.backend, s.track.Wait()
+	var limit *time.Timer // nil: the client has not cancelled
+	s.giveUp, s.giveUpSoon = cancel, sync.OnceFunc(func() { limit = time.AfterFunc(cancelledWait, cancel) })
+	if wait.Cancelled {
+		s.giveUpSoon()
+	}
+	if s.flow.Ended() {
+		cancel()
+	}
+	s.mu.Unlock()
+	err := s.confirm(ctx, b, wait.Applied)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.giveUp, s.giveUpSoon = nil, nil
+	switch expired := limit != nil && !limit.Stop(); {
+	case err == nil:
+	case expired && s.track.Transaction() != "":
+		s.endLocked(cancelledCommit())
+	case limit != nil:
+		s.endLocked(unconfirmed(b.Region))
+	default:
+		s.loseLocked(unconfirmed(b.Region))
+	}
+	if !s.flow.Ended() && !s.flow.Lost() {
+		s.track.Awaited()
+	}
+	return !s.flow.Ended()
+}
+
+// ownExchange is a question of the gateway to the server of a session. The client hears nothing of it.
+type ownExchange struct {
+	io.Reader // the server's answers
+	io.Writer
+
+	// end gives the server's messages to the client again if the answer was complete. Otherwise the
+	// rest of it is dropped, and the caller ends the session.
+	end func(complete bool)
+}
+
+// askLocked begins an exchange with the server of a session that is quiet. Reading fails when ctx ends.
+// The caller holds mu.
+func (s *session) askLocked(ctx context.Context) ownExchange {
+	answers, w := io.Pipe()
+	s.asking = w
+	if s.silent == s.backend || s.flow.Ended() {
+		w.CloseWithError(errEnded)
+	}
+	stop := context.AfterFunc(ctx, func() { answers.CloseWithError(ctx.Err()) })
+	return ownExchange{answers, s.backend.Conn, func(complete bool) {
+		if stop(); !complete {
+			answers.Close()
+			return
+		}
+		s.mu.Lock()
+		s.asking = nil
+		s.changed.Broadcast()
+		s.mu.Unlock()
+		answers.CloseWithError(errAnswered)
+	}}
+}
+
+// requestTimes says when the gateway read the beginning of a session's newest request, and when it passed that on.
+type requestTimes struct{ read, forwarded time.Time }
+
+// noteRequest is called before the server gets something that the gateway has read at a time. The caller holds mu.
+func (s *session) noteRequest(read time.Time) {
+	if s.keeping != nil && s.track.Quiet() {
+		s.times = requestTimes{read, time.Now()}
+	}
+}
+
+// reportCommits tells the server's region when the clients of its commits get their answers. The caller holds mu, and
+// delivers these answers next.
+func (s *session) reportCommits(region string) {
+	for commit, found := s.track.NextCommit(); found; commit, found = s.track.NextCommit() {
+		a := wait.Answer{Xid: commit.Xid}
+		if commit.Last {
+			a.Answered = time.Now()
+		}
+		if commit.Only {
+			a.Arrived, a.Forwarded = s.times.read, s.times.forwarded
+			// While the gateway does not run, a request lies in the socket, and only the kernel knows since when.
+			if arrived := a.Answered.Add(-silentFor(s.socket)); a.Arrived.Sub(arrived) > kernelTickMax {
+				a.Arrived = arrived
+			}
+		}
+		s.keeping.gateway.leaders.Joined().NoteAnswer(region, a, a.Answered.Sub(cmp.Or(a.Arrived, s.times.read)))
+	}
+}
+
+// kernelTickMax is the largest error of silentFor.
+const kernelTickMax = 10 * time.Millisecond
+
+// silentFor returns how long ago data last arrived on a TCP connection; 0 for any other connection.
+func silentFor(conn net.Conn) (silent time.Duration) {
+	socket, ok := conn.(syscall.Conn)
+	if !ok {
+		return 0
+	}
+	if raw, err := socket.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { // It fails only if the connection is closed.
+			if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
+				silent = time.Duration(info.Last_data_recv) * time.Millisecond
+			}
+		})
+	}
+	return silent
+}
+
+// leftEvery is how often the gateway looks whether a client that waits is still there.
+const leftEvery = 500 * time.Millisecond
+
+// errLeft: the client has gone away while it waited for its session, or for a server.
+var errLeft = errors.New("the client has left")
+
+// whileHere calls left if the client goes away before the caller calls stop. Nobody reads from
+// the connection meanwhile.
+func whileHere(conn net.Conn, left func()) (stop func()) {
+	over, ended := make(chan struct{}), make(chan struct{})
+	go func() {
+		defer close(ended)
+		tick := time.NewTicker(leftEvery)
+		defer tick.Stop()
+		for {
+			select {
+			case <-over:
+				return
+			case <-tick.C:
+			}
+			if hasLeft(conn) {
+				left()
+				return
+			}
+		}
+	}()
+	return sync.OnceFunc(func() {
+		close(over)
+		<-ended
+	})
+}
+
+// hasLeft reports whether the other end has closed the connection, even if it has sent
+// something before.
+func hasLeft(conn net.Conn) bool { return polled(conn, unix.POLLRDHUP) }
+
+// hasSent reports whether a read would return at once.
+func hasSent(conn net.Conn) bool { return polled(conn, unix.POLLIN) }
+
+// polled reports whether a socket has one of some events, or is closed. What is no socket has none.
+func polled(conn net.Conn, events int16) (has bool) {
+	s, ok := conn.(syscall.Conn)
+	if !ok {
+		return false
+	}
+	raw, err := s.SyscallConn()
+	if err == nil {
+		err = raw.Control(func(fd uintptr) {
+			n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: events}}, 0)
+			has = err == nil && n > 0
+		})
+	}
+	return has || err != nil
 }

@@ -1,8 +1,18 @@
 package gateway
 
 import (
+	"bytes"
+	"context"
 	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+	"time"
 
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/tracker"
@@ -167,4 +177,117 @@ func slotStays() *refusal.Error {
 	r := refusal.New(refusal.CodeNotSupported, "a replication slot cannot follow the leader: it belongs to one region's server")
 	r.Hint = "For a slot of the whole cluster, run paxosctl slot allow for this role. Or connect to listen.postgres_read of a region: it sends all changes, whichever region leads."
 	return r
+}
+
+// dismissEvery is the interval at which a drained region looks for sessions that are between two transactions.
+const dismissEvery = 50 * time.Millisecond
+
+// Sessions returns how many clients this gateway has.
+func (g *Gateway) Sessions() int { return g.sessions.count() }
+
+func (g *Gateway) drained() bool { return g.cfg.Region.Record().Drained(g.cfg.Region.Region) }
+
+func (g *Gateway) drainedRefusal(code, format string) *refusal.Error {
+	r := refusal.New(code, format, g.cfg.Region.Region)
+	r.Hint = "Connect to another region."
+	return r
+}
+
+// dismissWhileDrained ends each session between two transactions while the region is drained, until ctx ends.
+func (g *Gateway) dismissWhileDrained(ctx context.Context) {
+	for {
+		changed := g.cfg.Region.Changed()
+		var why *refusal.Error
+		var again <-chan time.Time
+		if g.drained() {
+			why, again = g.drainedRefusal(refusal.CodeAdminShutdown, "terminating connection because region %s is drained"), time.After(dismissEvery)
+		}
+		g.sessions.mu.Lock()
+		all := slices.Collect(maps.Values(g.sessions.all))
+		g.sessions.mu.Unlock()
+		for _, s := range all {
+			s.dismiss(why)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-changed:
+		case <-again:
+		}
+	}
+}
+
+// dismiss ends the session if it is between two transactions, and otherwise keeps it from beginning
+// another. nil takes that back. A replication connection has no such moment, and ends at once.
+func (s *session) dismiss(why *refusal.Error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.flow.Dismiss(why != nil)
+	switch {
+	case why == nil:
+		s.changed.Broadcast()
+	case s.flow.MayDismiss(s.position()), pgwire.IsReplication(s.request.Parameters):
+		s.endLocked(why)
+	}
+}
+
+// discardAll makes a session as it was after its log-in. As a simple query it also removes the
+// unnamed statement.
+var discardAll = func() []byte {
+	b, err := (&pgproto3.Query{String: "DISCARD ALL"}).Encode(nil)
+	if err != nil {
+		panic(err) // it is short enough
+	}
+	return b
+}()
+
+// reusable reports whether p, which the client has sent, is its goodbye, and another client may have the session
+// after discardAll. The caller holds mu.
+func (s *session) reusable(p []byte) bool {
+	t := s.track
+	return s.backend.Reuse != nil && bytes.Equal(p, pgwire.Goodbye) && t.Status() == tracker.Idle && !t.EverCancelled() &&
+		!t.Usage().Sets && !t.Usage().Computed // a custom setting would be empty afterwards, instead of missing
+}
+
+// cleared reports whether the server has answered that. The caller holds mu.
+func (s *session) cleared() bool { return s.flow.Clearing() && !s.track.Due() }
+
+// passOn keeps the server session for another client, unless that could notice how this one has used it.
+func (s *session) passOn() {
+	b := s.backend
+	b.Detach()
+	if conn, ok := b.Conn.(net.Conn); !ok || s.database.traces.Left(conn, s.track.Usage()) {
+		b.Close()
+		return
+	}
+	b.Reuse()
+}
+
+const (
+	comeBack = "Connect again, and repeat the transaction."
+	onePhase = "Quorate does not support two-phase commit. Commit in one phase, and reach the other system through an outbox table or the change feed."
+	drawn    = "A session forgets the values that it has drawn when it moves to another leader. Use RETURNING, or ask within the same transaction."
+)
+
+// These are the hints for errors of the server, by SQLSTATE or by the function that raises them.
+// PostgreSQL does not know that there are other regions.
+var (
+	adviceToWriters = map[string]string{refusal.CodeAdminShutdown: comeBack, "MarkAsPreparing": onePhase, "lastval": drawn, "currval_oid": drawn}
+	adviceToReaders = map[string]string{refusal.CodeAdminShutdown: comeBack, refusal.CodeReadOnly: "Sessions on listen.postgres_read are for reads. To write, connect to listen.postgres: it always reaches the region that leads."}
+)
+
+// reasonsIn returns what the errors of a session must say if its greeting has that warning. Only the server's
+// region knows which databases are replicated.
+func reasonsIn(greeting []byte) (reasons map[string]string) {
+	pgwire.KeepMessages(greeting, func(kind byte, body []byte) bool {
+		var warning pgproto3.NoticeResponse
+		if kind != 'N' || warning.Decode(body) != nil {
+			return false
+		}
+		if why, found := strings.CutPrefix(warning.Message, localserver.ReadOnlySession); found {
+			reasons = map[string]string{refusal.CodeReadOnly: why + ". " + warning.Hint}
+		}
+		return false
+	})
+	return reasons
 }
