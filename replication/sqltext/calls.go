@@ -18,6 +18,8 @@ const (
 	NonASCII
 	// AnyTarget stands for a write to a table that the text does not name.
 	AnyTarget
+	// SchemaChange stands for a command that may fire an event trigger.
+	SchemaChange
 )
 
 // NameOf returns the digest of a name as the catalog has it.
@@ -186,6 +188,9 @@ func (c *Calls) Has(name string) bool {
 // Writes reports whether the set has a write to a table of the catalog.
 func (c *Calls) Writes(table string) bool { return c.has(TargetOf(table, c.UTF8)) || c.has(AnyTarget) }
 
+// ChangesSchema reports whether the set has a command that may fire an event trigger.
+func (c *Calls) ChangesSchema() bool { return c.has(SchemaChange) }
+
 func (c *Calls) has(key Name) bool {
 	_, has := c.names[key]
 	return has || c.all
@@ -198,7 +203,7 @@ func (c *Calls) Len() int { return len(c.names) }
 func (c *Calls) Retain(other *Calls) {
 	kept := map[Name]struct{}{} // a map does not shrink
 	for name := range maps.Keys(c.names) {
-		if _, has := other.names[name]; has || other.all || name == NonASCII || name == AnyTarget {
+		if _, has := other.names[name]; has || other.all || name == NonASCII || name == AnyTarget || name == SchemaChange {
 			kept[name] = struct{}{}
 		}
 	}

@@ -1,8 +1,4 @@
 package sqltext
 
-import "regexp"
-
-var copyWithProgram = regexp.MustCompile(`(?is)\bcopy\b.*\b(to|from)(\s|/\*.*\*/|--[^\n]*)+program\b`)
-
 // MayRunProgram reports whether a statement or the body of a routine may have COPY run a program. It errs towards true.
 func MayRunProgram(text []byte) bool { return copyWithProgram.Match(text) }

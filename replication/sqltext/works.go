@@ -25,12 +25,22 @@ const (
 	Runs
 )
 
-// Use is a name in a statement. Unlike a Reference it is also given where it is in doubt.
+// Use is a name in a statement. Waits take all uses. A refusal for what the statement does takes the uses that are not Doubtful, and
+// a follower's refusal takes the Planned ones. The relations of PostgreSQL and Quorate are left out.
 type Use struct {
 	Schema, Name Name // by NameOf; Schema is 0 if the name stands alone
 	How          Action
 	Doubtful     bool // the statement may do less
 	Optional     bool // the name may be that of no object
+
+	// Planned says that a query certainly reads or calls the name if the server gets that far. Such a use is Doubtful in a plain
+	// EXPLAIN, and in a piece of assembled SQL.
+	Planned bool
+	// Dumps says that COPY … TO or the cursor of pg_dump reads the relation.
+	Dumps bool
+	// Xmin says that the query takes a column xmin from the relation, and not an alias, a variable or an argument of that name.
+	// It is the system column unless the relation is a view, which has none.
+	Xmin bool
 }
 
 // Isolation is the level of a transaction.
@@ -60,6 +70,9 @@ func IsolationNamed(text string) Isolation {
 type Work struct {
 	Uses   []Use
 	Opaque bool // it may run SQL that the text does not show
+
+	Notifies bool // it certainly has NOTIFY or a call of pg_notify
+	Listens  bool // it certainly has LISTEN or UNLISTEN
 
 	Executes, Prepares Name // by PreparedOf; 0: none. The rest of a PREPARE is that of the prepared statement.
 	Deallocates        Name // likewise
@@ -155,6 +168,9 @@ func (w *Work) readBody(language, body string, depth int) {
 
 // read takes a statement, or a clause of PL/pgSQL.
 func (w *Work) read(s tokens, procedural bool, depth int) {
+	var r references
+	r.commands(s, procedural)
+	w.Notifies, w.Listens = w.Notifies || slices.Contains(r, Reference{Kind: Notifies}), w.Listens || slices.Contains(r, Reference{Kind: Listens})
 	w.Opaque = w.Opaque || slices.ContainsFunc(s, func(t token) bool { return t.escaped && t.kind == quoted })
 	if s.makesTemporary() {
 		w.SetsPath, w.MakesView = true, w.MakesView || s.has("view")
@@ -321,14 +337,15 @@ func (w *Work) relations(s tokens) {
 			w.target(s, i+1, Updates|Scans)
 		}
 	}
-	queries, _ := s.queries()
+	queries, xminOf := s.queries()
 	for _, q := range queries {
 		for _, one := range q.relations {
 			how := Selects
 			if q.locksAll() || slices.Contains(q.lockedOf, cmp.Or(one.alias, one.name)) {
 				how |= Locks
 			}
-			w.use(one, Use{How: how})
+			xmin := q.xmin && !q.otherXmin || xminOf[one.alias] || xminOf[one.name]
+			w.use(one, Use{How: how, Planned: true, Dumps: s.at(1).is("_pg_dump_cursor"), Xmin: xmin})
 		}
 		for _, one := range q.hidden {
 			w.use(one, Use{How: Selects, Doubtful: true, Optional: true})
@@ -358,7 +375,7 @@ func (w *Work) target(s tokens, i int, how Action) {
 	if s.at(i).identifier() {
 		r, _ := s.relationAt(i)
 		w.SetsPath = w.SetsPath || r.name == "pg_settings"
-		w.use(r, Use{How: how})
+		w.use(r, Use{How: how, Planned: how == Selects, Dumps: how == Selects})
 	}
 }
 
@@ -382,7 +399,7 @@ func (w *Work) calls(s tokens) {
 		case s.at(first-1).isAny("into", "copy", "execute", "tablesample"):
 		case t.isAny("if", "elsif", "elseif", "while", "perform", "assert", "query"): // no keywords of SQL
 		default:
-			w.use(r, Use{How: Runs, Optional: s.mayBeNoCall(first, i+1)})
+			w.use(r, Use{How: Runs, Planned: true, Optional: s.mayBeNoCall(first, i+1)})
 		}
 	}
 }
