@@ -75,5 +75,8 @@ func provesLevel(a *sidecarpb.RegionReply) bool {
 	return !ComputesValues(int(a.LogLevel)) && !a.LevelRaised
 }
 
-// hasLastLevel reports whether an answer shows that the cluster has reached catalog.LevelMin.
-func hasLastLevel(a *sidecarpb.RegionReply) bool { return !IsRaised(int(a.LogLevel)) && !a.LevelRaised }
+// hasLastLevel reports whether an answer shows that the cluster has reached catalog.LevelMin. Only a region of the last release
+// can show that, because the installation of this release gives that level to every database.
+func hasLastLevel(a *sidecarpb.RegionReply) bool {
+	return a.LogLevelMax < catalog.LevelMax && !IsRaised(int(a.LogLevel))
+}
