@@ -149,6 +149,7 @@ func (s *session) changeServerLocked(leader routing.Leadership) *routing.Backend
 	old := s.backend
 	s.backend, s.transit.next, s.leader = s.transit.next, nil, leader
 	s.reading.interrupt()
+	s.alive.Greeted(s.backend.Greeting)
 	s.track.Moved()
 	s.track.SetLimits(localserver.LimitsIn(s.backend.Greeting))
 	if s.keeping != nil {

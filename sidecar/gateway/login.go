@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -12,6 +13,7 @@ import (
 	"quorate/replication/pgsession"
 	"quorate/sidecar/consumers/replicationslots"
 	"quorate/sidecar/gateway/balancer"
+	"quorate/sidecar/gateway/keepalive"
 	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
@@ -46,7 +48,7 @@ func (g *Gateway) serve(ctx context.Context, pending *pendingLogin, writes bool)
 		raw.of = nil
 		stopWatching = whileHere(pending.accepted, func() { leave(errLeft) })
 	}
-	s, err := g.logIn(ctx, c, writes)
+	s, err := g.logIn(ctx, c, pending.accepted, writes)
 	stopWatching()
 	if err != nil {
 		if left := context.Cause(ctx); errors.Is(left, errLeft) {
@@ -56,7 +58,6 @@ func (g *Gateway) serve(ctx context.Context, pending *pendingLogin, writes bool)
 		return
 	}
 	defer g.sessions.remove(s)
-	s.socket = pending.accepted
 	_ = raw.SetDeadline(time.Time{})
 	g.proxy(ctx, s)
 }
@@ -94,7 +95,7 @@ func (g *Gateway) proxy(ctx context.Context, s *session) {
 
 // logIn opens the session that a start-up packet asks for: route, authenticate, connect. Routing comes
 // first because the region that will serve the session has the role's verifier.
-func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, error) {
+func (g *Gateway) logIn(ctx context.Context, c *client, accepted net.Conn, writes bool) (*session, error) {
 	if err := g.checkStartup(c); err != nil {
 		return nil, err
 	}
@@ -126,6 +127,8 @@ func (g *Gateway) logIn(ctx context.Context, c *client, writes bool) (*session, 
 		c.proved()
 	}
 	s := newSession(ctx, c.conn, b, o, proof, leader)
+	s.socket, s.alive = accepted, keepalive.NewSocket(accepted)
+	s.alive.Greeted(b.Greeting)
 	s.database = g.databaseOf(ctx, s)
 	options := tracking(s)
 	if o.Writes && s.replicated && !g.apart(s) {

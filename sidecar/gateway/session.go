@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"quorate/sidecar/gateway/flow"
+	"quorate/sidecar/gateway/keepalive"
 	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
@@ -59,6 +60,7 @@ type session struct {
 	changed *sync.Cond // of mu: flow, asking or backend has changed
 	flow    flow.State
 	backend *routing.Backend
+	alive   *keepalive.Socket // sets the options of socket
 	track   *tracker.Tracker
 	leader  routing.Leadership // for a session that writes
 	place   routing.Place      // where that belongs
@@ -96,6 +98,7 @@ type transit struct {
 
 func newSession(ctx context.Context, client net.Conn, b *routing.Backend, o routing.Request, proof *routing.Proof, leader routing.Leadership) *session {
 	s := &session{ctx: ctx, client: client, backend: b, request: o, proof: proof, leader: leader, place: b.Place}
+	s.alive = keepalive.NewSocket(nil)
 	s.transit.idled = make(chan struct{}, 1)
 	s.changed = sync.NewCond(&s.mu)
 	s.replicated = bytes.Contains(b.Greeting, localserver.WrappedMarker)

@@ -2,7 +2,6 @@ package profile
 
 import (
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"strings"
 	"testing"
@@ -41,13 +40,6 @@ func TestSettingsThatDiffer(t *testing.T) {
 		if c.there = nil; c.problems() != nil {
 			t.Errorf("%s: differs from a leader without a profile", tc.name)
 		}
-	}
-}
-
-func TestArguments(t *testing.T) {
-	got := arguments(`/usr/bin/postgres "--lock-timeout=5s" "-D" "/srv/a b" "-c" "timezone=Asia/Tokyo" "-csearch_path="$user", shop" "-c" "app.key=hush"` + "\n")
-	if want := map[string]string{"lock_timeout": "5s", "timezone": "Asia/Tokyo", "search_path": `"$user", shop`}; !maps.Equal(got, want) {
-		t.Errorf("%q, want %q", got, want)
 	}
 }
 

@@ -3,11 +3,13 @@ package profile
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
 
+	"quorate/replication/pgsession"
 	"quorate/replication/sqltext"
 	"quorate/sidecar/checks/profile/profilepb"
 	"quorate/sidecar/status/health"
@@ -32,10 +34,13 @@ var (
 // database has given another one, as the sidecar does for timeouts. Then the value comes from the command line or
 // the files, and set_config spells it as SHOW would, until the end of the statement.
 func readSettings(ctx context.Context, conn *pgx.Conn) ([]*profilepb.Setting, error) {
-	var options string
-	if err := conn.QueryRow(ctx, "SELECT coalesce(pg_read_file('postmaster.opts', 0, 65536, true), '')").Scan(&options); err != nil {
+	arguments, err := pgsession.CommandLine(ctx, conn)
+	if err != nil {
 		return nil, err
 	}
+	maps.DeleteFunc(arguments, func(name, _ string) bool { // The others may be secrets, and the server may log parameters.
+		return !slices.ContainsFunc(compared, func(c string) bool { return strings.EqualFold(c, name) })
+	})
 	rows, err := conn.Query(ctx, `WITH files AS MATERIALIZED (SELECT lower(name COLLATE "C") AS name, setting, seqno FROM pg_file_settings WHERE applied),
 		found AS MATERIALIZED (
 			SELECT s.name, current_setting(s.name) AS shown, s.setting, s.boot_val, s.context, $2::jsonb ->> lower(s.name COLLATE "C") AS argument,
@@ -47,7 +52,7 @@ func readSettings(ctx context.Context, conn *pgx.Conn) ([]*profilepb.Setting, er
 				ELSE set_config(name, coalesce(argument, filed, boot_val, shown), true) END,
 			coalesce(CASE WHEN hidden THEN coalesce(argument, filed, boot_val) ELSE setting END = boot_val, false),
 			context = 'postmaster', argument IS NOT NULL
-		FROM found ORDER BY name COLLATE "C"`, compared, arguments(options))
+		FROM found ORDER BY name COLLATE "C"`, compared, arguments)
 	if err != nil {
 		return nil, err
 	}
@@ -55,22 +60,6 @@ func readSettings(ctx context.Context, conn *pgx.Conn) ([]*profilepb.Setting, er
 		s := &profilepb.Setting{}
 		return s, row.Scan(&s.Name, &s.Value, &s.IsDefault, &s.Restart, &s.CommandLine)
 	})
-}
-
-// arguments returns the compared settings among the options in postmaster.opts, which puts each one in quotes.
-func arguments(options string) map[string]string {
-	found := map[string]string{}
-	for option := range strings.SplitSeq(strings.TrimSuffix(strings.TrimSpace(options), `"`), `" "`) {
-		if _, first, is := strings.Cut(option, ` "-`); is && strings.HasPrefix(option, "/") { // after the program
-			option = "-" + first
-		}
-		name, value, is := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(option, "--"), "-c"), "=")
-		name = strings.ToLower(strings.ReplaceAll(name, "-", "_"))
-		if is && slices.ContainsFunc(compared, func(c string) bool { return strings.EqualFold(c, name) }) {
-			found[name] = value
-		}
-	}
-	return found
 }
 
 // elements returns those of a setting that is a list of names, without their quotes.

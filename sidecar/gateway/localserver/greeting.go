@@ -7,6 +7,7 @@ import (
 
 	"quorate/replication/entry"
 	"quorate/replication/internals"
+	"quorate/sidecar/gateway/keepalive"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/postgres/pgwire"
 )
@@ -41,6 +42,17 @@ func DatabaseIn(greeting []byte) (id entry.Database) {
 		return false
 	})
 	return id
+}
+
+// keepalive returns the tcp_* settings with which the session begins.
+func (a *localAttempt) keepalive() (settings keepalive.Settings) {
+	for _, d := range a.password.TCP {
+		if d.Database == "" || d.Database == a.target.name {
+			settings.Set(d.Name, d.Value)
+		}
+	}
+	settings.SetAtStartup(a.request.Parameters)
+	return settings
 }
 
 // ReadOnlySession begins the warning of a leader that has made a session read-only because its database is not replicated.

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -20,6 +21,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"quorate/replication/globals"
+	"quorate/replication/pgsession"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/host/socket"
 	"quorate/sidecar/postgres/pgserver/purpose"
@@ -41,12 +43,21 @@ type Verifier struct {
 	Keep string
 	// Read is what they set quorate.read to; empty: nothing.
 	Read string
+	// TCP are the tcp_* settings with which the role's sessions begin: first the server's, and then those of ALTER ROLE and
+	// ALTER DATABASE. A later one overrides an earlier one.
+	TCP []Default
 	// Exists says whether the server has the role.
 	Exists bool
 	// Loaded is when the connection that has asked last read the server's files.
 	Loaded time.Time
 	// LogsConnections says whether the server has log_connections on.
 	LogsConnections bool
+}
+
+// Default is a value with which sessions begin.
+type Default struct {
+	Database    string // empty: it holds for all databases
+	Name, Value string
 }
 
 const (
@@ -88,9 +99,10 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 	var stored, digest, defaults, keep, read string
 	var exists, expired, logs bool
 	var loaded time.Time
+	var tcp []Default
 	iterations := iterationsDefault
 	err = db.withLogins(ctx, func(conn *pgx.Conn) error {
-		return conn.QueryRow(ctx, `SELECT r.oid IS NOT NULL, coalesce(r.rolpassword, ''), coalesce(r.rolvaliduntil < now(), false),
+		err := conn.QueryRow(ctx, `SELECT r.oid IS NOT NULL, coalesce(r.rolpassword, ''), coalesce(r.rolvaliduntil < now(), false),
 				coalesce(current_setting('scram_iterations', true)::int, $2),
 				CASE WHEN $3 AND NOT EXISTS (SELECT FROM pg_database d WHERE d.datname = $4 AND to_jsonb(d)->>'dathasloginevt' = 'true') THEN hashtextextended(concat(r,
 					(SELECT string_agg(s::text, ',' ORDER BY s.setdatabase, s.setrole) FROM pg_db_role_setting s WHERE s.setrole IN (0, r.oid)),
@@ -101,15 +113,26 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 					WHERE s.setrole IN (0, r.oid) AND s.setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = $4))
 					AND NOT starts_with(c, '`+globals.ReadOnlyOverride+`') AND (c NOT LIKE 'quorate.%' OR c ~ '^quorate[.](shard|commit)='))), 0)::text, -- the others are marks of one server
 				`+roleDefault("$5")+`, `+roleDefault("'quorate.read'")+`, pg_conf_load_time(),
+				(SELECT jsonb_agg(jsonb_build_object('database', d.datname, 'name', split_part(c, '=', 1), 'value', split_part(c, '=', 2))
+						ORDER BY s.setrole <> 0, s.setdatabase <> 0)
+					FROM pg_db_role_setting s LEFT JOIN pg_database d ON d.oid = s.setdatabase, unnest(s.setconfig) c
+					WHERE s.setrole IN (0, r.oid) AND starts_with(c, 'tcp_')),
 				lower(current_setting('log_connections') COLLATE "C") NOT IN ('', 'off', 'false', 'no', '0') -- a list from version 18 on
 			FROM (VALUES (true)) one LEFT JOIN pg_authid r ON r.rolname = $1`, role, iterationsDefault, login, db.DatabaseName(), config.KeepSetting).
-			Scan(&exists, &stored, &expired, &iterations, &digest, &defaults, &keep, &read, &loaded, &logs)
+			Scan(&exists, &stored, &expired, &iterations, &digest, &defaults, &keep, &read, &loaded, &tcp, &logs)
+		if err == nil && !loaded.Equal(db.tcpLoaded) {
+			if db.tcp, err = readTCP(ctx, conn); err == nil {
+				db.tcpLoaded = loaded
+			}
+		}
+		tcp = slices.Concat(db.tcp, tcp)
+		return err
 	})
 	if err != nil {
 		return v, "", fmt.Errorf("read the password's verifier: %w", err)
 	}
 	v, ok := ParseVerifier(stored)
-	v.LogsConnections = logs
+	v.LogsConnections, v.TCP = logs, tcp
 	v.Login, v.Defaults, v.Keep, v.Read, v.Exists, v.Loaded = digest, defaults, keep, read, exists, loaded
 	switch {
 	case ok && !expired:
@@ -128,6 +151,22 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 	_, _ = rand.Read(v.StoredKey) // never fails
 	_, _ = rand.Read(v.ServerKey)
 	return v, why, nil
+}
+
+// readTCP returns the server's own tcp_* settings. The session cannot show them: it has fixed one, and on a Unix socket all seem to be zero.
+func readTCP(ctx context.Context, conn *pgx.Conn) ([]Default, error) {
+	rows, _ := conn.Query(ctx, `SELECT '', name, setting FROM pg_file_settings WHERE error IS NULL AND name ILIKE 'tcp\_%' ORDER BY seqno`)
+	all, err := pgx.CollectRows(rows, pgx.RowToStructByPos[Default])
+	if err != nil {
+		return nil, err
+	}
+	arguments, err := pgsession.CommandLine(ctx, conn)
+	for name, value := range arguments {
+		if strings.HasPrefix(name, "tcp_") {
+			all = append(all, Default{Name: name, Value: value})
+		}
+	}
+	return all, err
 }
 
 // roleDefault is the part of Verifier's query that gives the value with which a setting begins, or an empty one.

@@ -72,6 +72,8 @@ type common struct {
 
 	loginsTurn chan struct{} // holds a token while logins is used
 	logins     *pgx.Conn     // the same, to read verifiers of passwords
+	tcp        []Default     // the server's tcp_* settings, under loginsTurn
+	tcpLoaded  time.Time     // when the server had last read its files as tcp was read
 }
 
 // ServerVersion returns the version that the server reported last; empty if it was
