@@ -21,6 +21,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/postgres/pgserver"
 	"quorate/test/skip"
 )
 
@@ -249,12 +250,14 @@ func (i *issuer) revoking(t *testing.T, serial int64) string {
 	return inPEM("X509 CRL", list)
 }
 
-func testCertificates(t *testing.T, all *regions) {
+// useTLS has the servers offer TLS from their next reload on, and returns the CA whose clients they accept.
+func (r *regions) useTLS(t *testing.T) *issuer {
+	t.Helper()
 	ca := issue(t, nil, "clients", 1)
-	all.write(t, "clients.crt", inPEM("CERTIFICATE", ca.certificate.Raw))
-	all.write(t, "clients.crl", ca.revoking(t, 13))
-	all.write(t, "server.pem", issue(t, ca, "server", 2).pair(t))
-	for _, server := range all.servers {
+	r.write(t, "clients.crt", inPEM("CERTIFICATE", ca.certificate.Raw))
+	r.write(t, "clients.crl", ca.revoking(t, 13))
+	r.write(t, "server.pem", issue(t, ca, "server", 2).pair(t))
+	for _, server := range r.servers {
 		dir, err := os.Stat(server.DataDir())
 		if err != nil {
 			t.Fatal(err)
@@ -266,6 +269,39 @@ func testCertificates(t *testing.T, all *regions) {
 		postgrestest.Exec(t, postgrestest.Connect(t, server, "postgres"), "ALTER SYSTEM SET ssl = on", "ALTER SYSTEM SET ssl_cert_file = 'server.pem'",
 			"ALTER SYSTEM SET ssl_key_file = 'server.pem'", "ALTER SYSTEM SET ssl_ca_file = 'clients.crt'", "ALTER SYSTEM SET ssl_crl_file = 'clients.crl'")
 	}
+	return ca
+}
+
+// A line for the sidecar's address may demand a certificate beside the password. Clients' sessions then need the one in postgres.dsn.
+func TestSessionsPresentTheSidecarsCertificate(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "sidecar.pem")
+	present := func(holder *issuer) {
+		if err := os.WriteFile(file, []byte(holder.pair(t)), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	present(issue(t, nil, "a stranger", 1))
+	all := start(t, func(c *Config) {
+		if c.Region.Region != "r1" {
+			return
+		}
+		c.Region.Postgres.DSN += fmt.Sprintf("?sslmode=prefer&sslcert=%s&sslkey=%[1]s", file)
+		db, err := pgserver.New(pgserver.Config{Postgres: c.Region.Postgres, Shard: "main", Logger: c.Logger})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(db.Close)
+		c.Database = db
+	})
+	present(issue(t, all.useTLS(t), "sidecar", 3)) // The file is renewed while the sidecar runs.
+	all.admit(t, "hostssl app client 127.0.0.1/32 scram-sha-256 clientcert=verify-ca", "host app client all reject")
+	expectLogin(t, all.dsn("r2", "client:secret", ""), "")
+	expectLogin(t, all.readDSN("r1", "client:secret"), "")
+}
+
+func testCertificates(t *testing.T, all *regions) {
+	ca := all.useTLS(t)
 	with := func(role string, holder *issuer) string {
 		file := filepath.Join(t.TempDir(), "client.pem")
 		if err := os.WriteFile(file, []byte(holder.pair(t)), 0o600); err != nil {

@@ -282,7 +282,7 @@ func (db *Server) DialForClient(ctx context.Context, a ClientAddress) (net.Conn,
 	if conn = socket.Quick(conn); a.encryption == nil {
 		return conn, nil
 	}
-	encrypted, err := a.encrypt(ctx, conn)
+	encrypted, err := db.encrypt(ctx, a, conn)
 	if err != nil {
 		conn.Close()
 		return nil, err
@@ -295,7 +295,7 @@ var errNoTLS = errors.New("the server refuses TLS")
 // sslRequest asks the server to begin TLS, which it answers with one byte.
 var sslRequest = []byte{0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f}
 
-func (a ClientAddress) encrypt(ctx context.Context, conn net.Conn) (net.Conn, error) {
+func (db *Server) encrypt(ctx context.Context, a ClientAddress, conn net.Conn) (net.Conn, error) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Now()) })
 	defer stop()
 	if !a.direct {
@@ -310,6 +310,26 @@ func (a ClientAddress) encrypt(ctx context.Context, conn net.Conn) (net.Conn, er
 			return nil, errNoTLS
 		}
 	}
-	encrypted := tls.Client(conn, a.encryption)
+	encrypted, err := db.tlsClient(ctx, conn, a.encryption)
+	if err != nil {
+		return nil, err
+	}
 	return encrypted, encrypted.HandshakeContext(ctx)
+}
+
+// tlsClient is tls.Client with the client certificate of postgres.dsn. pgx adds that certificate to a configuration only within an
+// attempt to connect, and reads its files again each time. So an attempt begins, and gives up its connection before it sends anything.
+func (db *Server) tlsClient(ctx context.Context, conn net.Conn, encryption *tls.Config) (encrypted *tls.Conn, err error) {
+	attempt := db.base.Config
+	attempt.Host, attempt.Fallbacks, attempt.TLSConfig, attempt.SSLNegotiation = "/", nil, encryption, "direct" // A path needs no lookup.
+	attempt.DialFunc = func(context.Context, string, string) (net.Conn, error) { return conn, nil }
+	attempt.AfterNetConnect = func(_ context.Context, _ *pgconn.Config, made net.Conn) (net.Conn, error) {
+		encrypted = made.(*tls.Conn)
+		closed, _ := net.Pipe()
+		return closed, closed.Close()
+	}
+	if _, err = pgconn.ConnectConfig(ctx, &attempt); encrypted == nil {
+		return nil, err
+	}
+	return encrypted, nil
 }
