@@ -143,6 +143,9 @@ func (g *Gateway) cancelHere(ctx context.Context, key pgwire.CancelKey) (found b
 	if s.giveUp != nil {
 		s.giveUpSoon()
 	}
+	if s.flow.Waiting() {
+		s.cancelledAt = time.Now()
+	}
 	if s.flow.Cancel() {
 		s.reading.interrupt()
 		s.changed.Broadcast()
@@ -155,6 +158,31 @@ func (g *Gateway) cancelHere(ctx context.Context, key pgwire.CancelKey) (found b
 		s.mu.Lock()
 	}
 	return true
+}
+
+// watchClient ends the session if its client gives up a wait that does not notice that by itself. The goroutine that reads from the
+// client calls it before each wait, and unwatchClient when it goes on. The caller holds mu.
+func (s *session) watchClient() {
+	if s.stopWatching != nil {
+		return
+	}
+	s.stopWatching = poll(&s.mu, func() {
+		switch at := s.position(); {
+		case s.flow.MayForget(at) && hasLeft(s.socket):
+			s.track.Left()
+			s.endLocked(nil)
+		case s.flow.OwesFailure(at) && time.Since(s.cancelledAt) >= cancelledWait: // the server does not answer a question of the gateway
+			s.endLocked(cancelledInPart())
+		}
+	})
+}
+
+// unwatchClient ends watchClient. The caller holds mu.
+func (s *session) unwatchClient() {
+	if s.stopWatching != nil {
+		s.stopWatching()
+		s.stopWatching = nil
+	}
 }
 
 // owesAnswer reports whether the client has a request open. The caller holds mu.

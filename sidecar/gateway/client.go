@@ -36,7 +36,8 @@ type client struct {
 	conn    net.Conn // raw, or TLS on it
 	binding []byte   // see pgwire.ChannelBinding
 	packet  *pgwire.Packet
-	proved  func() // is called when the client has proved its password
+	proved  func()               // is called when the client has proved its password
+	watch   func() (stop func()) // ends the login if the client leaves before stop is called
 
 	forwarded bool // by a load balancer, so even a loopback address may be that of another machine
 }

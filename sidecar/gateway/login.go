@@ -43,10 +43,11 @@ func (g *Gateway) serve(ctx context.Context, pending *pendingLogin, writes bool)
 		return
 	}
 	stopWatching := func() {}
+	c.watch = func() (stop func()) { return whileHere(pending.accepted, func() { leave(errLeft) }) }
 	c.proved = func() {
 		pending.leave()
 		raw.of = nil
-		stopWatching = whileHere(pending.accepted, func() { leave(errLeft) })
+		stopWatching = c.watch()
 	}
 	s, err := g.logIn(ctx, c, pending.accepted, writes)
 	stopWatching()
@@ -105,7 +106,9 @@ func (g *Gateway) logIn(ctx context.Context, c *client, accepted net.Conn, write
 	}
 	o.Client = g.origin(c)
 	_ = c.raw.SetDeadline(time.Now().Add(routing.LeaderWait + startupWithin))
+	stopWatching := c.watch()
 	a, leader, err := g.router.Route(ctx, o)
+	stopWatching()
 	if err != nil {
 		return nil, err
 	}

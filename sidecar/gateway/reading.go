@@ -226,6 +226,7 @@ func (s *session) outside(wait func(context.Context)) bool {
 	ctx, stop := context.WithCancel(r.ctx)
 	defer r.interrupt()
 	r.stop = stop
+	s.watchClient()
 	s.mu.Unlock()
 	wait(ctx)
 	s.mu.Lock()
@@ -295,6 +296,7 @@ func (s *session) learnLevel() bool {
 func (s *session) askServer(statement string, columns int) (rows [][]string, known bool) {
 	b, q := s.backend, s.askLocked(s.ctx)
 	s.reading.asks = true
+	s.watchClient()
 	run := script.RunOne
 	if pgwire.IsReplication(s.request.Parameters) {
 		run = script.Query

@@ -60,6 +60,7 @@ func (s *session) up() {
 		read := time.Now()
 		s.mu.Lock()
 		verdict, waited := s.admit(p, err != nil)
+		s.unwatchClient()
 		if verdict == flow.Withdraw {
 			s.mu.Unlock()
 			s.withdraw(&in, p)
@@ -80,6 +81,9 @@ func (s *session) up() {
 		}
 		if err != nil {
 			s.track.Left()
+		}
+		if s.giveUp != nil && s.track.Gone() {
+			s.giveUpSoon()
 		}
 		b, clearing, invalid, backlogged := s.backend, s.flow.Clearing(), s.track.InvalidLength(), s.track.Backlogged()
 		if backlogged {
@@ -143,6 +147,7 @@ func (s *session) admit(p []byte, closed bool) (_ flow.Verdict, waited bool) {
 				s.noteWaiting()
 			}
 			waited = true
+			s.watchClient()
 			s.changed.Wait()
 		}
 	}
@@ -152,6 +157,8 @@ func (s *session) admit(p []byte, closed bool) (_ flow.Verdict, waited bool) {
 func (s *session) outlasts(b *routing.Backend) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.watchClient()
+	defer s.unwatchClient()
 	return s.keeping != nil && s.await(func(flow.Position) bool { return s.flow.HasOutlasted(s.backend != b) })
 }
 
@@ -363,7 +370,7 @@ func (s *session) successor(b *routing.Backend, why error) *routing.Backend {
 	return s.backend
 }
 
-// cancelledWait is how long the gateway waits for a commit that the client has cancelled.
+// cancelledWait is how long the gateway still waits for a commit, or for the answer to its own question, when the client has given up.
 const cancelledWait = time.Second
 
 // awaitCommit waits for a commit that the server has not waited for. It returns false when the session
@@ -373,9 +380,9 @@ func (s *session) awaitCommit() bool {
 	defer cancel()
 	s.mu.Lock()
 	b, wait := s.backend, s.track.Wait()
-	var limit *time.Timer // nil: the client has not cancelled
+	var limit *time.Timer // nil: the client has neither cancelled nor left
 	s.giveUp, s.giveUpSoon = cancel, sync.OnceFunc(func() { limit = time.AfterFunc(cancelledWait, cancel) })
-	if wait.Cancelled {
+	if wait.Cancelled || s.track.Gone() {
 		s.giveUpSoon()
 	}
 	if s.flow.Ended() {
@@ -490,27 +497,38 @@ var errLeft = errors.New("the client has left")
 // whileHere calls left if the client goes away before the caller calls stop. Nobody reads from
 // the connection meanwhile.
 func whileHere(conn net.Conn, left func()) (stop func()) {
-	over, ended := make(chan struct{}), make(chan struct{})
-	go func() {
-		defer close(ended)
-		tick := time.NewTicker(leftEvery)
-		defer tick.Stop()
-		for {
-			select {
-			case <-over:
-				return
-			case <-tick.C:
-			}
-			if hasLeft(conn) {
-				left()
-				return
-			}
+	var mu sync.Mutex
+	left = sync.OnceFunc(left)
+	mu.Lock()
+	defer mu.Unlock()
+	stopPolling := poll(&mu, func() {
+		if hasLeft(conn) {
+			left()
 		}
-	}()
-	return sync.OnceFunc(func() {
-		close(over)
-		<-ended
 	})
+	return func() {
+		mu.Lock()
+		defer mu.Unlock()
+		stopPolling()
+	}
+}
+
+// poll calls look under mu, once in each leftEvery. The callers of poll and of stop hold mu.
+func poll(mu *sync.Mutex, look func()) (stop func()) {
+	var timer *time.Timer
+	stopped := false
+	timer = time.AfterFunc(leftEvery, func() {
+		mu.Lock()
+		defer mu.Unlock()
+		if !stopped {
+			timer.Reset(leftEvery)
+			look()
+		}
+	})
+	return func() {
+		stopped = true
+		timer.Stop()
+	}
 }
 
 // hasLeft reports whether the other end has closed the connection, even if it has sent

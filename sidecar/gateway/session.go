@@ -68,10 +68,12 @@ type session struct {
 	why     *refusal.Error     // why the gateway ends the session; nil: it does not
 	// giveUp ends the wait for a commit; nil: there is none.
 	giveUp context.CancelFunc
-	// giveUpSoon bounds that wait, for a client that has cancelled.
-	giveUpSoon func()
-	cancelled  bool           // the client has cancelled since it last had all its answers
-	asking     *io.PipeWriter // takes what the server sends; nil: the client does
+	// giveUpSoon bounds that wait, for a client that has cancelled or left.
+	giveUpSoon   func()
+	cancelled    bool           // the client has cancelled since it last had all its answers
+	cancelledAt  time.Time      // when it has cancelled the request that waits in the gateway
+	stopWatching func()         // ends watchClient; nil: nobody waits
+	asking       *io.PipeWriter // takes what the server sends; nil: the client does
 	// catchingUp says that catchUp waits for a server.
 	catchingUp bool
 	silent     *routing.Backend // the one that has ended last

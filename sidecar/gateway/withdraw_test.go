@@ -56,13 +56,6 @@ func TestRequestsThatAreGivenUp(t *testing.T) {
 	t.Parallel()
 	s := startKept(t)
 	writes := func() string { return s.dsn(s.follower(), "client:secret", "") }
-	hold := func(within time.Duration) func(bool) {
-		ctx, cancel := context.WithTimeout(s.t.Context(), within)
-		defer cancel()
-		_, release := s.gateways[s.leads].local.Hold(ctx, routing.MainShard, s.follower())
-		s.awaitSessions(func(one *session) bool { return one.flow.Frozen() })
-		return release
-	}
 	for _, wait := range []struct {
 		name   string
 		dsn    func() string
@@ -70,23 +63,15 @@ func TestRequestsThatAreGivenUp(t *testing.T) {
 		begin  func() (end func())
 	}{
 		{"a failover", writes, true, func() func() {
-			s.elect("")
-			s.link.cut(true)
-			s.awaitSessions(func(one *session) bool { return one.flow.Lost() })
+			s.loseLeader()
 			return func() { s.failOver(false) }
 		}},
 		{"a transfer", writes, false, func() func() {
-			release := hold(time.Hour)
-			return func() {
-				s.leads = s.follower()
-				s.log.open(s.leads)
-				s.advance()
-				s.elect(s.leads)
-				release(false)
-			}
+			release := s.hold(time.Hour)
+			return func() { s.handOver(release) }
 		}},
 		{"a transfer that is given up", writes, true, func() func() {
-			release := hold(time.Second)
+			release := s.hold(time.Second)
 			return func() { release(true) }
 		}},
 		{"a fresh read", func() string { return s.readDSN(s.follower(), "client:secret") + "quorate.read=linearizable" }, true, func() func() {
@@ -118,7 +103,7 @@ func TestRequestsThatAreGivenUp(t *testing.T) {
 		c := newImpatientClient(s, writes(), givenUp{name: "a frozen session"})
 		c.send(&pgproto3.Parse{Query: "SELECT 1"}, &pgproto3.Bind{}, &pgproto3.Execute{}, &pgproto3.Flush{})
 		c.awaitLocked(func(one *session) bool { return one.track.Partial() })
-		release := hold(time.Second)
+		release := s.hold(time.Second)
 		c.send(&pgproto3.Parse{Query: "INSERT INTO written VALUES (1)"}, &pgproto3.Bind{}, &pgproto3.Execute{}, &pgproto3.Sync{})
 		c.awaitLocked(func(one *session) bool { return one.flow.Waiting() })
 		c.gateway.cancel(t.Context(), c.key)
@@ -129,6 +114,31 @@ func TestRequestsThatAreGivenUp(t *testing.T) {
 		}
 		s.expectNoRows()
 	})
+}
+
+// hold begins a transfer to the follower, which waits so long for open transactions.
+func (s *keptScene) hold(within time.Duration) (release func(stays bool)) {
+	ctx, cancel := context.WithTimeout(s.t.Context(), within)
+	defer cancel()
+	_, release = s.gateways[s.leads].local.Hold(ctx, routing.MainShard, s.follower())
+	s.awaitSessions(func(one *session) bool { return one.flow.Frozen() })
+	return release
+}
+
+// handOver ends what hold has begun.
+func (s *keptScene) handOver(release func(stays bool)) {
+	s.leads = s.follower()
+	s.log.open(s.leads)
+	s.advance()
+	s.elect(s.leads)
+	release(false)
+}
+
+// loseLeader returns when all sessions wait for the next one.
+func (s *keptScene) loseLeader() {
+	s.elect("")
+	s.link.cut(true)
+	s.awaitSessions(func(one *session) bool { return one.flow.Lost() })
 }
 
 // expectNoRows looks when the server has ended the clients' sessions, and so has run all that it was sent.

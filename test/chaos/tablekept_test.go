@@ -197,8 +197,11 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "a request outlives its client",
 		breaks: "a write that waits in the gateway runs although its connection is closed",
-		edits:  []edit{{"sidecar/gateway/request.go", "if waited && s.track.Runs(p)", "if !ON && waited && s.track.Runs(p)"}},
-		tests:  []string{"sidecar/gateway TestRequestsThatAreGivenUp/a_fresh_read"},
+		edits: []edit{
+			{"sidecar/gateway/request.go", "if waited && s.track.Runs(p)", "if !ON && waited && s.track.Runs(p)"},
+			{"sidecar/gateway/cancel.go", "case s.flow.MayForget(at) &&", "case !ON && s.flow.MayForget(at) &&"},
+		},
+		tests: []string{"sidecar/gateway TestRequestsThatAreGivenUp/a_fresh_read"},
 	},
 	{
 		name:   "the next leader answers a ROLLBACK",

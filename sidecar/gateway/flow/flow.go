@@ -11,6 +11,7 @@
 //   - A move, a reading and a recovery exclude each other.
 //   - A request that is cancelled before a server has any of it is never forwarded. It fails as soon as the
 //     client has the answers to all earlier ones, whatever else the session waits for.
+//   - A request that is cancelled while the server waits for its rest ends the session, and that rest is never forwarded.
 //   - The rest of a request never waits for an answer that the server can give only when it has that rest.
 //   - One goroutine at a time writes to the client.
 //   - Every reason to wait has a transition that ends it. In a session that has ended nothing begins, and nothing
@@ -223,9 +224,9 @@ func (s *State) Admit(at Position) Verdict {
 	case s.ended:
 		return Drop
 	case s.request != cancelled:
-	case at.Partial && s.server == present && s.stopped(at):
+	case at.Partial && s.server == present && (s.stopped(at) || !at.Interposed): // a server that waits for the rest ignores a cancel
 		return Abort
-	case at.Partial && s.server == present: // the request is the server's, and so is the cancel
+	case at.Partial && s.server == present: // the server still works on the first part, and has the cancel
 		s.request = waiting
 	case at.Due || s.unanswered || at.Interposed && !at.Quiet:
 		return Wait

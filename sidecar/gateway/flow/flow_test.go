@@ -148,7 +148,7 @@ func (a *actors) broken() string {
 		return "the client reaches a server that is lost, frozen or being asked"
 	case may && held:
 		return "a client that is held begins a transaction"
-	case may && (withdrawn || a.at.Behind):
+	case may && (a.cancelled || a.at.Behind):
 		return "a cancelled request runs, or a later one before the server has caught up"
 	case verdict == Withdraw && (!a.cancelled || a.at.Due || a.owed):
 		return "a request fails that was not cancelled, or before an earlier one has its answer"

@@ -68,6 +68,14 @@ func (s *State) RunsNothing(at Position) bool {
 	return s.request != none && !at.Due || at.Behind || s.clearing || s.server == lost || s.reading == running || s.holding && at.Idle
 }
 
+// OwesFailure reports whether a cancelled request has not failed yet, although no earlier request lacks its answer.
+func (s *State) OwesFailure(at Position) bool {
+	return s.request == cancelled && !at.Due && !s.unanswered
+}
+
+// MayForget reports whether a session whose client has left can end at once. A server finishes the whole requests that it has.
+func (s *State) MayForget(at Position) bool { return !at.Answering || s.server == lost }
+
 // Moving reports whether a move has begun or been asked for.
 func (s *State) Moving() bool { return s.holding || s.due > 0 }
 
