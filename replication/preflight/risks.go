@@ -7,7 +7,7 @@ import (
 )
 
 // seeIDs is where the manual has the table of transaction ids and WAL positions.
-const seeIDs = " (see docs/reference/transaction-ids.md)"
+const seeIDs = " (see docs/reference/replication.md#transaction-ids-and-wal-positions)"
 
 // ofApplication is true of an object in schema n that belongs neither to PostgreSQL, nor to Quorate, nor to an extension.
 func ofApplication(catalog, oid string) string {

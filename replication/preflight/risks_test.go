@@ -47,10 +47,12 @@ func TestRisks(t *testing.T) {
 // Operators, the functions behind views and those of pg_upgrade are left out.
 func TestManualHasAllIDsAndPositions(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../../docs/reference/transaction-ids.md")
+	page, err := os.ReadFile("../../docs/reference/replication.md")
 	if err != nil {
 		t.Fatal(err)
 	}
+	_, section, _ := strings.Cut(string(page), "\n## Transaction ids and WAL positions\n")
+	section, _, _ = strings.Cut(section, "\n#")
 	var names []string
 	err = postgrestest.Connect(t, postgrestest.Start(t, nil), "postgres").QueryRow(ctx(t), `
 		WITH wanted (types) AS (SELECT '{xid,xid8,pg_lsn,pg_snapshot,txid_snapshot}'::regtype[]::oid[])
@@ -62,7 +64,7 @@ func TestManualHasAllIDsAndPositions(t *testing.T) {
 		t.Fatalf("found %v: %v", names, err)
 	}
 	for _, name := range names {
-		if !strings.Contains(string(page), "`"+name+"`") {
+		if !strings.Contains(section, "`"+name+"`") {
 			t.Errorf("the manual does not name %s", name)
 		}
 	}

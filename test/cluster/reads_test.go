@@ -102,7 +102,7 @@ func TestLevelsOfReading(t *testing.T) {
 }
 
 // TestLongFork has readers see two concurrent transactions in opposite orders, as
-// docs/reference/guarantees.md says that they may: one on the leader sees only the second, and one
+// docs/reference/limits.md says that they may: one on the leader sees only the second, and one
 // elsewhere has seen only the first.
 func TestLongFork(t *testing.T) {
 	c := Start(t, Options{Regions: 3})

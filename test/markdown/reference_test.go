@@ -53,7 +53,7 @@ func captures(t *testing.T, pattern, text string) []string {
 
 // The page of metrics names each metric of the sidecar, and no other.
 func TestMetricsPage(t *testing.T) {
-	const page = "docs/reference/metrics.md"
+	const page = "docs/reference/status.md"
 	exported := captures(t, `"(quorate_[a-z_]+)"`, sources(t, "sidecar", ".go", "client_golang/prometheus"))
 	named := captures(t, "`(quorate_[a-z_]+)[`{]", read(t, page))
 	for _, name := range exported {
