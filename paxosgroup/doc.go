@@ -83,7 +83,7 @@
 //     Replica.pump; a configuration that is itself in the log, in membership.go.
 //   - Ongaro, "Consensus: Bridging Theory and Practice" (2014), section 4.3: joint
 //     consensus; for slots that are accepted in any order, with quorums of any
-//     sizes, in reconfigure.go and docs/internals/membership.md.
+//     sizes, in reconfigure.go and docs/internals/paxos.md.
 //   - Junqueira, Reed and Serafini, "Zab: High-performance broadcast for
 //     primary-backup systems" (DSN 2011): why a pipeline over Paxos loses
 //     primary order; judge.go restores it.

@@ -308,7 +308,7 @@ func (r *Replica) onLearn(m Message) {
 // beforeLearning ends a candidacy or leadership that learns of a new membership from
 // others. That may have been chosen at a higher ballot than this replica's own. What
 // this replica then proposed would be under a membership that ballots in between did
-// not know, and docs/internals/membership.md relies on that never happening. If it asks for
+// not know, and docs/internals/paxos.md relies on that never happening. If it asks for
 // promises afterwards, it gets them from a replica that has accepted the entry, hence
 // at a higher ballot.
 func (r *Replica) beforeLearning(e Entry) {

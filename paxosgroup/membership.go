@@ -267,7 +267,7 @@ func (c Configuration) faults(nextID ReplicaID) (errs []error) {
 // A configuration entry takes only if it was made for the membership it meets:
 // one that a dead leader left behind, and that a later leader chose in its old
 // slot after all, must not undo what was decided in between. And it takes only
-// if it is a step that docs/internals/membership.md argues is safe: into a joint
+// if it is a step that docs/internals/paxos.md argues is safe: into a joint
 // configuration, out of it to either side, or one that changes no quorum.
 func (m Membership) Next(e Entry) (Membership, bool) {
 	if e.Kind != KindConfig {

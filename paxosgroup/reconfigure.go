@@ -23,7 +23,7 @@ type change struct {
 // proposes the second by itself: a joint membership, under which the old and the
 // new configuration must both agree, and then the new one alone. (Ongaro,
 // "Consensus: Bridging Theory and Practice", 2014, section 4.3, for a log that
-// is accepted in order; docs/internals/membership.md for this one.)
+// is accepted in order; docs/internals/paxos.md for this one.)
 //
 // Before the first entry is proposed the new voters must have promised, granted
 // the lease, and come near enough to accept what is proposed next: else the

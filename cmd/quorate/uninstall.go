@@ -84,8 +84,8 @@ func uninstall(ctx context.Context, cfg config.Config, writable bool, out io.Wri
 	return db.AllowConnections(ctx)
 }
 
-// leave uninstalls, and reports whether it leaves the database read-only
-// (docs/decisions/operations.md#a-server-that-leaves-a-cluster-ends-read-only).
+// leave uninstalls, and reports whether it leaves the database read-only.
+// A former leader that stayed writable would be a second writer.
 func leave(ctx context.Context, cfg config.Config, db *pgserver.Server, conn *pgx.Conn, writable bool) (readOnly bool, err error) {
 	if err := catalog.AwaitNoSidecar(ctx, conn); err != nil {
 		return false, err

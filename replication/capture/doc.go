@@ -33,6 +33,19 @@
 //     piece and each subtransaction. Beside shards, up to 16 MiB of applications' messages
 //     wait for the first row.
 //
+// The server describes a running transaction less exactly than a committed one. Whenever capture cannot make up for
+// that, it has the transaction decoded again at its commit:
+//
+//   - A logical message has the id of the whole transaction, even from a savepoint that is rolled back, and the
+//     replication origin is named only if the first change is a row. Capture reads both from the WAL.
+//   - The rollback of a subtransaction whose changes the server has read back from its files is not reported. Capture asks
+//     pg_xact_status before each block, and requires all remaining subtransactions to be in the commit record.
+//   - A message has the position of the next record, whose row may be sent first. So the wrapper of
+//     pg_logical_emit_message adds an empty quorate.local.padding message.
+//   - The walsender may wait for the lock on a composite type that the transaction has created, or fail at a row that
+//     will be rolled back. Only the error of the second decoding counts.
+//   - A block may be cut short: see cutshort.go.
+//
 // Assumed: the publication existed before the replication slot was created, and the
 // plugin is pgoutput. That of PostgreSQL 15 does not notice a renamed schema, and
 // describes tables under the old name until the table or the publication changes. So a

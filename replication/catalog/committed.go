@@ -24,7 +24,7 @@ import (
 // Committed reads roles and settings as they will be when the commits that wait for the sidecar
 // have returned. Such a commit is on disk and in the commit log; only snapshots still list it as
 // running. So Exporter exports a snapshot, takes these commits off its list, and Importer reads
-// with it. See docs/decisions/roles-and-databases.md#a-command-on-roles-waits-for-a-majority.
+// with it.
 //
 // Only a transaction that is known to have ended may be taken off the list. A reader would take
 // any other for aborted, and mark its rows so for everyone.

@@ -17,7 +17,7 @@ import (
 
 // A session that ends drops its temporary objects in a last transaction. That commit waits for the sidecar like any
 // other, but no signal ends the wait, because the process is exiting already. So nobody may wait for the end of such a
-// session while nothing is confirmed (docs/decisions/leadership.md#sessions-with-temporary-objects).
+// session while nothing is confirmed.
 
 // dropsTemporary is a condition on a, a row of pg_stat_activity: the session waits in a commit with the locks of such a
 // last one. That has locked a schema exclusively, and each relation that it has touched. Most replicated commits also

@@ -23,7 +23,7 @@ import (
 )
 
 // These assumptions need a second database, so no sidecar tries them: see "Further databases" in
-// docs/internals/postgresql.md. Each test first shows that the ordinary way fails.
+// assumptions.txt. Each test first shows that the ordinary way fails.
 
 // local returns a session whose commits do not wait, and whose statements do not wait for long.
 func local(t *testing.T, server *postgres.Server, database string) *pgx.Conn {

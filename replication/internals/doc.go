@@ -1,5 +1,5 @@
 // Package internals tries, on a real server, everything that Quorate relies on and that PostgreSQL
-// does not promise. docs/internals/postgresql.md describes each item, and a test keeps that page complete.
+// does not promise. assumptions.txt describes each item, and a test keeps that file complete.
 //
 // What always holds:
 //

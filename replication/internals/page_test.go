@@ -15,21 +15,24 @@ import (
 var reliance = regexp.MustCompile(`\b(UPDATE|INSERT INTO|DELETE FROM) (pg_catalog\.)?pg_[a-z_]+\b[^.]|pg_read_(binary_)?file|pg_stat_file|PG_(EXCEPTION_)?CONTEXT|` +
 	`allow_system_table_mods|binary.upgrade|:funcid |pg_sequence_last_value|\blog_cnt\b`)
 
-// TestPageIsComplete: docs/internals/postgresql.md names every probe, every feature, and every file that has such a sign.
+// TestPageIsComplete: assumptions.txt names every probe and every file that has such a sign, and docs/internals/postgresql.md every feature.
 func TestPageIsComplete(t *testing.T) {
 	root, err := checkout.Root()
 	if err != nil {
 		t.Fatal(err)
 	}
-	page, err := os.ReadFile(filepath.Join(root, "docs", "internals", "postgresql.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := func(kind, name string) {
-		if !strings.Contains(string(page), "`"+name+"`") {
-			t.Errorf("docs/internals/postgresql.md does not name the %s %s", kind, name)
+	wantIn := func(page string) func(kind, name string) {
+		text, err := os.ReadFile(filepath.Join(root, page))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return func(kind, name string) {
+			if !strings.Contains(string(text), "`"+name+"`") {
+				t.Errorf("%s does not name the %s %s", page, kind, name)
+			}
 		}
 	}
+	want, wantInManual := wantIn("replication/internals/assumptions.txt"), wantIn("docs/internals/postgresql.md")
 	for _, p := range probes() {
 		want("probe", p.name)
 	}
@@ -37,7 +40,7 @@ func TestPageIsComplete(t *testing.T) {
 		want("probe", name)
 	}
 	for feature := range features {
-		want("feature", string(feature))
+		wantInManual("feature", string(feature))
 	}
 	sources := os.DirFS(root)
 	for _, top := range []string{"backup", "cmd", "replication", "sidecar", "snapshot"} {

@@ -18,7 +18,7 @@ import (
 )
 
 // A region that was away may know none of today's members. Their calls are then the only sign that
-// the cluster is alive (docs/decisions/members.md#a-call-from-an-unknown-region-is-evidence).
+// the cluster is alive.
 
 const (
 	// callCountsFor is how long a call is evidence. Members call about once a second.

@@ -21,7 +21,7 @@ const guardSkippedMax = time.Minute - guardEvery/2
 
 // guardOtherDatabases keeps tables out of the server's other databases. What it finds there never ends the
 // session: the region goes on, and HEALTH tells.
-// See docs/decisions/roles-and-databases.md#databases-that-are-not-replicated-refuse-tables.
+// See docs/decisions/schema-changes.md#roles-and-other-databases.
 func (c *connection) guardOtherDatabases(ctx context.Context) error {
 	looking := pgserver.PeriodicCheck{What: "guard the other databases", Log: c.log}
 	due := c.server.Catalogs.DueWithin(guardSkippedMax)

@@ -14,7 +14,7 @@ import (
 )
 
 // What a leader does when its connection to PostgreSQL ends depends on the answer to
-// its next login (docs/decisions/leadership.md#restarts):
+// its next login:
 //
 //   - The server accepts connections: the leader starts a new connection in the same
 //     term, and clients that wait in COMMIT keep waiting.

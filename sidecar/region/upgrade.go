@@ -14,7 +14,7 @@ import (
 )
 
 // A sidecar confirms no commit until it has brought the database to its version. What it runs until
-// then must not wait for a COMMIT. See docs/decisions/operations.md#a-start-waits-for-no-commit.
+// then must not wait for a COMMIT.
 
 // endBlockerWithin bounds one attempt to end what is in the way.
 const endBlockerWithin = 30 * time.Second

@@ -19,7 +19,7 @@ const statementsWithin = 50 * time.Millisecond
 
 // dropMargins lowers the marks of this log's sequences before a planned transfer, so that the next
 // leader skips few values. The transfer is safe whether or not they are chosen, so it does not wait
-// for them beyond until. See docs/decisions/sequences-and-types.md#a-planned-transfer-lowers-the-marks.
+// for them beyond until.
 func (se *Session) dropMargins(ctx context.Context, until time.Time) error {
 	se.mu.Lock()
 	some := se.set.ledger.Coverage(entry.FirstDatabase).Needed || len(se.databases.Further()) > 0

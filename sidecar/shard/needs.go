@@ -18,7 +18,7 @@ import (
 )
 
 // A shard's tables may have foreign keys to main. No region may show such a row before its parent, so the shard's log says how
-// much of main's its commits need. See docs/decisions/shards.md#a-foreign-key-may-lead-from-a-shard-to-main.
+// much of main's its commits need.
 
 // AddsKeys is a capture.Config's AddsKeys. Any client can send that message, so a commit of another log is not waited for.
 func (set *Set) AddsKeys(end entry.LSN, replayed bool) {

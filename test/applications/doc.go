@@ -10,4 +10,8 @@
 // A third one has shards, and runs the Django service in tenants/ through sign-ups, a migration, a transfer and a failover.
 //
 // The programs listen on loopback only, and everything with which they would call out is switched off.
+//
+// The scripts fetch.sh, spicedb.sh and django.sh put the programs into a cache. The Django service runs alone with:
+//
+//	go test -v ./test/applications -applications -run '^TestTenants$'
 package applications

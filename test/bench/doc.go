@@ -23,4 +23,13 @@
 //     together, and for throughput the median of the rounds' ratios. Left out are each
 //     contender's first turn, as a warm-up, and the first fifth of the others.
 //   - If a part fails, the command fails after it has printed the other figures.
+//
+// Directory results has recorded figures, with the load of each part. These parts have none:
+//
+//   - least: a bare log of SQL changes without elections or encryption, which shows how much of the work is necessary.
+//   - cores: a leader with a core of its own.
+//   - distant: a leader that is 80 ms from a majority.
+//   - flexible: commits with a quorum of two.
+//   - logical: native logical replication to four subscribers.
+//   - near: failovers with a lease of 0.5 s and no delays.
 package main

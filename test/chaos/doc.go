@@ -83,4 +83,39 @@
 // -chaos.mutants they are switched off one by one in a separate binary, built from changed
 // copies of the sources. Without flags the tests only check that these changes still apply;
 // -chaos.release adds the directed scenarios and the tests that build that binary.
+//
+// # Faults
+//
+//   - Processes: kill -9 of sidecar, PostgreSQL, single backends, one region, two or all; pauses longer than a lease; PostgreSQL shut down; a leader that
+//     crashes while it is cut off; a region wiped.
+//   - Network: regions cut off, in one direction too; slow links, links that stall or break.
+//   - Sessions: waiting COMMITs cancelled, sessions terminated, repeated transfers of leadership, a reader that holds up a follower's replay.
+//   - Safeguards: replication slots dropped; idle sessions ended, or those of the sidecar; max_slot_wal_keep_size set; a row that PostgreSQL cannot send; a
+//     transaction left open on a new leader.
+//   - Chosen moments: kill -9 at a given step of a commit, an apply, a promotion, a repair or a seeding.
+//   - Time: the wall clock of one region wrong by seconds up to a day; a region's certificate expires, and is renewed.
+//   - Disks: full disks, failed or partial writes, failed flushes.
+//   - Space: with the feature small-disks: another program fills the disk of a log, of data_dir or of a server, in the leader, one follower or all of them; the
+//     log outgrows its disk beside a server that is down, or beside an open transaction; a transaction outgrows all logs.
+//   - Members: a region removed and added again, drained, or made a learner; the lease changed; kill -9 at each step of a removal and of a joining.
+//   - Gateway member: killed; paused, also while the leader's machine is lost; cut off together with one region; removed and added again.
+//   - Shards: folded, unfolded and handed over while other faults last, behind the back of a region that is cut off, and around a stall of the server; kill -9
+//     at each step of that, and at each step in which a schema joins a shard.
+//
+// Only make chaos adds the faults of disks, which need root and /dev/fuse, and chosen moments and wrong clocks, which need binaries built from changed sources.
+//
+// # Commands
+//
+//	make chaos SEEDS=40 DURATION=3m                          # from a random seed on, until one fails
+//	make chaos SEED=7 CHAOS=-chaos.features=roles,shards     # these features instead of the seed's; also all or none
+//	make chaos SEED=7 CHAOS=-chaos.only=partition            # all faults of that name instead of the seed's half
+//	make chaos CHAOS=-chaos.wan=global                       # with the delays between real cities
+//	make chaos-mutants CHAOS=-chaos.mutant=fence             # only the safeguards whose names match
+//	go test ./test/chaos -run TestStalls -timeout 1h -chaos.stalls
+//	go test ./test/chaos -run TestPackets -timeout 1h -chaos.packets
+//
+// A seed that fails keeps the regions' logs and timeline.log, and prints their directory. make chaos then searches for fewer features for up to SHRINK, by
+// default an hour. With -chaos.wan=global a run can report that the leader's log is still above 24 MiB a minute after the load, for a reason that is not known.
+//
+// The files promises.txt and dangers.txt in testdata name the tests and safeguards behind each promise and each known danger.
 package chaos

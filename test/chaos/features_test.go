@@ -16,38 +16,38 @@ var chosenFeatures = flag.String("chaos.features", "", "these features, separate
 type feature string
 
 const (
-	withFiveRegions      feature = "five-regions"
-	withShards           feature = "shards"
-	withMembers          feature = "members"
-	withEarlyCommits     feature = "early"
-	withReads            feature = "reads"
-	withSequences        feature = "sequences"
-	withOutcomes         feature = "outcomes"
-	withFragments        feature = "large-transactions"
-	withShapes           feature = "shapes"
-	withPgbench          feature = "pgbench"
-	withRoles            feature = "roles"
-	withManyRoles        feature = "many-roles"
-	withLeftovers        feature = "leftovers"
-	withOwners           feature = "owners"
-	withDDL              feature = "ddl"
-	withLargeObjects     feature = "large-objects"
-	withListeners        feature = "listeners"
-	withSubscriber       feature = "subscriber"
-	withFeed             feature = "feed"
-	withBackups          feature = "backups"
-	withUpkeep           feature = "upkeep"
-	withAwkward          feature = "awkward"
-	withComparison       feature = "comparison"
-	withKeptSessions     feature = "kept-sessions"
-	withSmallDisks       feature = "small-disks"
-	withDatabases        feature = "databases"
-	withDatabaseCommands feature = "database-commands"
-	withTemporaryTables  feature = "temporary-tables"
-	withTenants          feature = "tenants"
+	withFiveRegions      feature = "five-regions"       // five regions instead of three
+	withShards           feature = "shards"             // three shards (-chaos.shards) that are folded, unfolded and handed over
+	withMembers          feature = "members"            // regions are drained, made learners, removed and added again
+	withEarlyCommits     feature = "early"              // clients with quorate.commit = early, in every second round
+	withReads            feature = "reads"              // readers on both ports, at each level of quorate.read
+	withSequences        feature = "sequences"          // keys and values from sequences
+	withOutcomes         feature = "outcomes"           // questions to quorate.outcome
+	withFragments        feature = "large-transactions" // transactions in fragments
+	withShapes           feature = "shapes"             // rows that are hard to replay
+	withPgbench          feature = "pgbench"            // pgbench, unchanged
+	withRoles            feature = "roles"              // roles are created, changed, renamed and dropped, also from other shards
+	withManyRoles        feature = "many-roles"         // 70 more roles, so that only changed ones are sent
+	withLeftovers        feature = "leftovers"          // with roles: a role that is dropped owns a schema in another database of one server
+	withOwners           feature = "owners"             // REASSIGN OWNED and DROP OWNED, while the role creates objects
+	withDDL              feature = "ddl"                // several sessions alter the same tables
+	withLargeObjects     feature = "large-objects"      // overlapping writes, truncations, unlinks, and calls by built-in OIDs
+	withListeners        feature = "listeners"          // LISTEN, then a read, on both ports
+	withSubscriber       feature = "subscriber"         // a server that subscribes to every shard
+	withFeed             feature = "feed"               // the change feed
+	withBackups          feature = "backups"            // a store at which requests fail
+	withUpkeep           feature = "upkeep"             // a job that drops partitions, empties a table and refreshes a view
+	withAwkward          feature = "awkward"            // writes to the awkward database
+	withComparison       feature = "comparison"         // the sidecars compare the regions with verify.every: 5s
+	withKeptSessions     feature = "kept-sessions"      // a gateway member, and clients that never close a connection
+	withSmallDisks       feature = "small-disks"        // a file system for each log, data_dir and server, and the faults of space; needs root
+	withDatabases        feature = "databases"          // two further databases, with clients on both kinds of connections
+	withDatabaseCommands feature = "database-commands"  // databases are created, renamed and dropped through the gateways
+	withTemporaryTables  feature = "temporary-tables"   // an idle session with a temporary table in each region
+	withTenants          feature = "tenants"            // with shards: parents in main, children in the shards, and schemas that join a shard
 )
 
-// everyFeature has them all. README.md describes each.
+// everyFeature has them all.
 var everyFeature = features{
 	withFiveRegions, withShards, withMembers, withEarlyCommits, withReads, withSequences, withOutcomes, withFragments, withShapes, withPgbench,
 	withRoles, withManyRoles, withLeftovers, withOwners, withDDL, withLargeObjects, withListeners, withSubscriber, withFeed, withBackups, withUpkeep, withAwkward,

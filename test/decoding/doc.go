@@ -10,4 +10,11 @@
 //
 // One goroutine runs all sessions, so a seed fixes the order of the statements. It does not fix when the decoder
 // reads them, and a failure may need several tries to come back.
+//
+// The tests lower the threshold at which the server sends a running transaction to 64 kB. A failure prints its seed and its statements.
+//
+//	go test -count=1 -v ./test/decoding -run Decoding -timeout 0 -decoding.duration=30m -decoding.seed=1000
+//	go test -count=1 -v ./test/decoding -run Decoding -decoding.quorate=PATH   # with the sidecar of a release
+//	go test -count=1 -v ./test/decoding -run Reused -timeout 0 -decoding.reuses-for=30m
+//	go test -count=1 -v ./test/decoding -run Mutants -timeout 0 -decoding.mutants   # with a guard switched off, a round must fail
 package decoding

@@ -25,7 +25,7 @@ const (
 	countStopped   = "transactions that were acknowledged, and stopped a follower"
 )
 
-// TestReusedCatalogRows makes the shape of docs/decisions/replay.md#a-fault-of-the-decoder-after-rollback-to,
+// TestReusedCatalogRows makes the shape of docs/decisions/schema-changes.md#a-fault-of-the-decoder-after-rollback-to,
 // in which the decoder may see a catalog's row too early.
 // Such a transaction may fail, and regions may be copied again, but none may keep a row that the transaction has not
 // written. A second decoding would err as the first does, so the transaction's own view of the tables decides.

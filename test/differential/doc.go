@@ -29,4 +29,10 @@
 //
 // In the end the cluster's backup is restored to the end of a random try, and to its own
 // end. Both must be what the leader was then.
+//
+// A failure prints its seed, its statements, and the command that repeats it. With -differential.reduce the suite then leaves out turns for as long as the try
+// still fails. A seed gives another try when the generator changes, so each fault that is found gets a test of its own.
+//
+//	go test -count=1 -v ./test/differential -run .     # seeds 1 to 12, which have every dimension and every phase
+//	make soak HOURS=2                           # new seeds; the leader is killed in every fifth try
 package differential

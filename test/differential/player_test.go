@@ -162,7 +162,7 @@ func (p *player) play() error {
 		if *kills && p.seed%5 == 0 && i == len(p.turns)/2 {
 			p.tell("the leader is killed")
 			// The sidecar may be sending what an interrupted command has left, which is a schema change.
-			// See docs/decisions/schema-changes.md#interrupted-commands.
+			// See docs/decisions/schema-changes.md#what-postgresql-does-not-report.
 			p.AllowLostSchemaChanges()
 			p.KillNow(p.leader, sandbox.Both)
 			// Their backends have ended, and the former leader closes its database while it starts.

@@ -15,4 +15,11 @@
 //
 // Equal means the same schema, the same rows as text and in binary form, and the same answer from each index. No region may
 // stop, or need a copy that the round has not asked for.
+//
+// To add an extension, name it in extensions_test.go. The round then says which samples and recipes it lacks.
+//
+//	test/versions/extensions.sh postgis pg_partman pg_cron
+//	go test -count=1 -v ./test/extensions -run .                           # one round of contrib and PostGIS
+//	go test -count=1 -timeout 0 -v ./test/extensions -extensions.with=pg_partman,pg_cron -extensions.seed=100 -extensions.seeds=5
+//	make test-release PART=generated                                       # among other suites, PostgreSQL 18 with pgvector
 package extensions

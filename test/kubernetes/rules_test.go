@@ -13,7 +13,7 @@ import (
 	"quorate/sidecar/status/site"
 )
 
-// The rules of the chart, as docs/decisions/operations.md#kubernetes lists them.
+// The rules of the chart, as docs/decisions/code.md#kubernetes lists them.
 // Each violation begins with one of them.
 const (
 	ruleTLS      = "no port is open without TLS"

@@ -23,4 +23,10 @@
 //
 // The only exceptions are those in allowed_test.go, which the manual lists too. A try ends at such a difference,
 // because the two databases are no longer alike.
+//
+// A failure prints both outcomes, the function of Quorate that raised the error or waited, and the command that repeats the seed.
+//
+//	go test -count=1 -v ./test/parity -run .                           # seeds 1 to 15: each layout at each isolation level
+//	go test -count=1 -v ./test/parity -timeout 0 -parity.duration=1h   # new seeds; it goes on after a failure
+//	go test -count=1 -v ./test/parity -run Mutants -parity.mutants     # with each of five fixes switched off, the short form must fail
 package parity

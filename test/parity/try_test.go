@@ -202,7 +202,7 @@ var (
 
 // mayStopDecoder reports whether logical decoding may fail for the rest of a transaction, if its first statement was rolled back to
 // a savepoint before. PostgreSQL has that fault without Quorate too: see
-// docs/decisions/replay.md#a-fault-of-the-decoder-after-rollback-to.
+// docs/decisions/schema-changes.md#a-fault-of-the-decoder-after-rollback-to.
 func mayStopDecoder(rest []string) bool {
 	text := strings.Join(rest, "\n")
 	return !onlyRows.MatchString(rest[0]) && (fills.MatchString(text) || rowsThenChange.MatchString(text))

@@ -123,4 +123,10 @@
 // The leader's record of its attempts is written again here, after sidecar/shard/pieces.go. A truncation
 // hides entries from the sidecar, while consensus keeps them. Not modelled: pieces in further databases,
 // followers that apply pieces before the commit, guesses, the brake, and the measuring of room.
+//
+// If a seed fails, the simulator leaves out faults as long as the run still fails, and prints the smallest plan.
+//
+//	go test ./test/sim -run '^TestSafetyUnderFaults$' -v -sim.seed=1562  # replay a seed
+//	go test ./test/sim -run '^TestShardsUnderFaults$' -sim.seeds=2000    # more seeds
+//	go test ./test/sim -run '^TestShardsUnderFaults$' -v -sim.seed=12    # replay one, and print its events
 package sim

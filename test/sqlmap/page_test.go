@@ -46,63 +46,6 @@ func rowsOf(t *testing.T, title string) []row {
 	return rows
 }
 
-func TestSettingsHaveTheirWritersAndReaders(t *testing.T) {
-	s := readSQL(t)
-	s.addGo(t)
-	listed, seen := map[access]bool{}, map[string]bool{}
-	for _, r := range rowsOf(t, "setting") {
-		setting := r.code("setting")
-		if seen[setting] {
-			t.Errorf("%s lists %s twice", page, setting)
-		}
-		seen[setting] = true
-		for column, cell := range r {
-			if column != "" && cell == "" {
-				t.Errorf("%s: the column %q of %s is empty", page, column, setting)
-			}
-		}
-		if r.code("read by") == "" {
-			t.Errorf("%s names no reader of %s", page, setting)
-		}
-		for column, verb := range map[string]string{"written by": "writes", "read by": "reads"} {
-			for _, user := range captures(codeSpan, r[column]) {
-				if strings.Contains(user, "/") {
-					listed[access{setting, "uses", user}] = true
-				} else {
-					listed[access{setting, verb, user}] = true
-				}
-			}
-		}
-	}
-	for a := range s.accesses {
-		if !listed[a] {
-			t.Errorf("%s does not say that %s: add that, or add the name to otherNames if it is not a setting", page, a)
-		}
-	}
-	for a := range listed {
-		if !s.accesses[a] {
-			t.Errorf("%s says that %s, but the source does not", page, a)
-		}
-	}
-}
-
-// The notes are the settings of the table that has no column for the lifetime.
-func TestNotesAreThoseThatCommandsSetAside(t *testing.T) {
-	var listed []string
-	for _, r := range rowsOf(t, "setting") {
-		if _, has := r["lifetime"]; !has {
-			listed = append(listed, r.code("setting"))
-		}
-	}
-	noteNames := regexp.MustCompile(`FUNCTION quorate\.note_names\(\) RETURNS[^;]*'\{([^}]*)\}'`)
-	notes := strings.Split(strings.Join(captures(noteNames, read(t, objects+"/event_triggers.sql")), ","), ",")
-	slices.Sort(listed)
-	slices.Sort(notes)
-	if !slices.Equal(listed, notes) {
-		t.Errorf("%s has the notes\n%v\nbut quorate.note_names has\n%v", page, listed, notes)
-	}
-}
-
 func TestEventTriggersAreInTheOrderOfFiring(t *testing.T) {
 	type trigger struct{ event, name, function string }
 	var listed, created []trigger
@@ -137,24 +80,5 @@ func TestNamedFunctionsExist(t *testing.T) {
 		if !functions[name] {
 			t.Errorf("%s names %s(), which no file beside it defines", page, name)
 		}
-	}
-}
-
-func TestEachFileHasALine(t *testing.T) {
-	listed := map[string]bool{}
-	for _, r := range rowsOf(t, "file") {
-		listed[r["file"]] = r["what it does"] != ""
-	}
-	for _, path := range productFiles(t, ".sql") {
-		if name, installed := strings.CutPrefix(path, objects+"/"); installed {
-			link := "[" + name + "](" + name + ")"
-			if !listed[link] {
-				t.Errorf("%s does not say what %s does", page, name)
-			}
-			delete(listed, link)
-		}
-	}
-	for link := range listed {
-		t.Errorf("%s lists %s, which does not exist", page, link)
 	}
 }

@@ -40,7 +40,7 @@ var (
 	commentLine = regexp.MustCompile(`(?m)^\s*--.*$`)
 	sqlWrite    = regexp.MustCompile(`(?i)(?:\bset_config\(\s*'+|\b(?:RE)?SET\s+(?:LOCAL\s+|SESSION\s+)?)(quorate\.\w+)`)
 	sqlRead     = regexp.MustCompile(`(?i)\bcurrent_setting\(\s*'+(quorate\.\w+)`)
-	// The page writes the number that is appended to such a name as N.
+	// settings.txt writes the number that is appended to such a name as N.
 	numbered = regexp.MustCompile(`'(quorate\.\w+_)' \|\|`)
 	goName   = regexp.MustCompile(`(?:^|\s-c)(quorate\.\w+)(?:$|=)`)
 )
@@ -51,8 +51,6 @@ type access struct {
 	verb    string // "writes" or "reads" for a function; "uses" for a directory
 	user    string
 }
-
-func (a access) String() string { return a.user + " " + a.verb + " " + a.setting }
 
 // source is what the product's files say.
 type source struct {

@@ -13,4 +13,11 @@
 //
 // Each statement must have the same command tags and rows on both sides, or the same SQLSTATE. The only exceptions are those in
 // families_test.go, which also lists every built-in function that is not immutable.
+//
+// A function that no family has fails TestEveryFunctionIsJudged. Add it to a family without exceptions first, and run TestStandby on that version. If it
+// differs, mend or refuse it. Give it an exception only if the answer is equivalent, or if the manual says why it is not.
+//
+//	go test -count=1 -v ./test/standby -run .                                   # seed 1: two failovers and a transfer
+//	go test -count=1 -v ./test/standby -timeout 0 -standby.duration=20m         # a new seed; it goes on after a failure
+//	go test -count=1 -v ./test/standby -timeout 0 -run Mutants -standby.mutants # with each of five fixes switched off, it must fail
 package standby

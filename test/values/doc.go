@@ -22,4 +22,11 @@
 //
 // Tries are played in rounds. After a round the backup is restored, and must pass the same checks. It has the
 // tries of that round from the log, and those of the round before from an image. Then another region leads.
+//
+// A failure prints its statements, of which the last are the cause, and the flags that repeat it. A seed gives the same statements only if the same ones fail,
+// because each is drawn for the tables as they are.
+//
+//	go test -count=1 -v ./test/values -run .                               # the first seeds, and one restore
+//	go test -count=1 -timeout 0 -v ./test/values -values.duration=20m      # new seeds
+//	go test -count=1 -timeout 0 -v ./test/values -values.duration=20m -values.newer="$(test/versions/fetch.sh 18)"
 package values

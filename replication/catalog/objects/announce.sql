@@ -1,3 +1,5 @@
+-- This file tells a gateway the id of a transaction before it commits, and sends all other notices.
+
 -- announce tells a gateway the id of the running transaction before the transaction
 -- commits, so that the client learns it if the answer to COMMIT is lost. The fence calls it
 -- before the first write, and the event trigger after a schema change. PostgreSQL sends a

@@ -1,3 +1,5 @@
+-- This file gives followers the names that the leader has chosen for new constraints.
+
 -- new_constraints lists the constraints without an index that this transaction has given the tables and domains of the command.
 -- The server chooses a name that no constraint in the schema has, so that depends on which other transactions it sees.
 CREATE OR REPLACE FUNCTION quorate.new_constraints() RETURNS TABLE (id oid, holder text, name text, definition text)

@@ -1,3 +1,5 @@
+-- This file tells the addresses of the gateways' clients, which the server does not see.
+
 -- client has the gateways' clients of this server's backends. The sidecar fills it again after a crash.
 -- A row may outlast its backend. A later backend with the same pid has begun after opened_at.
 CREATE UNLOGGED TABLE IF NOT EXISTS quorate.client (

@@ -1,3 +1,5 @@
+-- This file records that a region has rebuilt its indexes for a new version of a collation.
+
 -- refresh_collation records, in this region alone, that its indexes were built with the present
 -- version of a collation. That comes from the machine's libraries, so replay leaves out ALTER
 -- COLLATION … REFRESH VERSION of the leader, and a follower refuses the command to clients.

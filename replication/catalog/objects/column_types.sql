@@ -1,3 +1,5 @@
+-- This file refuses columns whose values cannot be read back from their text.
+
 -- Values travel as text. That of regproc and regoper is a name without the types of the arguments,
 -- which no server reads back if the name is overloaded, now or later. That of PostGIS's box2d and box3d
 -- lacks digits. So a command that brings one of these types into a replicated table is refused.

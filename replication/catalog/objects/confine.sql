@@ -1,3 +1,5 @@
+-- This file runs a statement of the log with no more than an ordinary role's rights.
+
 -- confine runs a statement of the log with the rights of an ordinary role, so that no
 -- function of its tables can get any others. Two things are needed for that:
 --

@@ -1,5 +1,4 @@
 -- A server replicates its first database, and further ones.
--- See docs/decisions/roles-and-databases.md#all-replicated-databases-share-one-log.
 
 -- database lists the further databases in the first one, with the names that the log has given them. released says
 -- that this region, as the leader, has let go of one so that a client can drop, rename or copy it.

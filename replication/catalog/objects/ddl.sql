@@ -1,3 +1,5 @@
+-- This file has what runs before a schema change, and signs and sends messages.
+
 -- is_bookkeeping reports whether the sidecar itself makes the change. The sidecar's
 -- role is a superuser or can become one. Like everything that runs for each command
 -- this function is in PL/pgSQL, because the server plans a function in SQL again at
@@ -53,7 +55,7 @@ CREATE OR REPLACE FUNCTION quorate.refuse_ours() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RAISE EXCEPTION USING ERRCODE = '0A000', MESSAGE = 'cannot change what Quorate installed',
-        HINT = 'quorate uninstall removes it. If this is the restore of a dump that an earlier version left it in, see docs/guides/dumps.md.';
+        HINT = 'quorate uninstall removes it. If this is the restore of a dump that an earlier version left it in, see docs/guides/backups.md.';
 END $$;
 
 -- aims_at_ours reports whether a DROP or ALTER in a query string has one of Quorate's objects as its target. Such a command may

@@ -1,6 +1,6 @@
 -- A transaction may store a regclass, or a value of a similar type, and commit after another one has dropped the object. The log
 -- then has a name that no longer exists. So replay remembers what it has dropped, and package typinput gives such a value the
--- number that the object had here. See docs/decisions/replay.md#names-that-are-gone.
+-- number that the object had here.
 
 DO $$ BEGIN
     IF pg_catalog.to_regclass('quorate.dropped_objects') IS NULL THEN -- CREATE INDEX would wait for replay

@@ -1,6 +1,6 @@
 -- No dump has anything of the schemas quorate and quorate_fence. pg_dump leaves out the members of an extension, and the
 -- functions that are an internal part of another object. So rows in pg_depend make the schemas and their relations members
--- of plpgsql, and their functions parts of it. See docs/decisions/operations.md#no-dump-has-them.
+-- of plpgsql, and their functions parts of it.
 -- Such an object cannot be dropped.
 
 -- own_objects lists these objects, each with the kind of dependency that hides it. It leaves out the tables that a restore

@@ -1,7 +1,6 @@
 -- No event trigger fires for a write to a catalog, and no log has it. Libraries for migrations remove a label
 -- from an enum in this way, because PostgreSQL has no command for it. So pg_enum has a trigger that refuses
 -- such writes. The server's own commands fire none.
--- See docs/decisions/schema-changes.md#pg_enum-refuses-writes.
 
 -- refuse_enum_write fires after the statement, because quorate.renumber must not be interrupted.
 CREATE OR REPLACE FUNCTION quorate.refuse_enum_write() RETURNS trigger

@@ -1,3 +1,5 @@
+-- This file refuses extensions that are known not to work.
+
 -- refuse_unworkable_extensions fails if the transaction has created an extension that is known not to work.
 -- TimescaleDB creates the chunks of a hypertable without an event trigger, so other regions would get
 -- their rows in tables that are no part of it. Package preflight has the same list.

@@ -1,3 +1,5 @@
+-- This file has the views and functions with which users ask for the cluster's status.
+
 CREATE OR REPLACE VIEW quorate.status AS
     SELECT p.shard, s.region, s.role, s.leader, s.ballot, s.lease_left_seconds, s.chosen, s.applied,
            s.lag_slots, s.lag_seconds, s.health, s.synchronous, s.durability_regions, p.at AS published_at,

@@ -1,3 +1,5 @@
+-- This file has the triggers that refuse writes in a region that does not lead.
+
 -- shard lists the shards beside that of quorate.identity: see shards.sql.
 CREATE TABLE IF NOT EXISTS quorate.shard (
     name    text PRIMARY KEY,

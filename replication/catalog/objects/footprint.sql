@@ -23,8 +23,7 @@
 --   the schema                     every command                               ALTER EXTENSION, whose script may do anything
 --
 -- Two grants on the same row of a catalog need no key, because the server refuses one of them.
--- The functions run with the search_path and the rights of their callers in ddl.sql and ddl_end.sql. Every command pays for them
--- (docs/decisions/schema-changes.md#the-footprint-is-always-computed).
+-- The functions run with the search_path and the rights of their callers in ddl.sql and ddl_end.sql. Every command pays for them.
 -- To start a query costs in proportion to its plan, so they prefer expressions and several small queries.
 
 -- object_kind sorts the types of objects. A part goes by the name of its table, and a nameless object is found without a name.

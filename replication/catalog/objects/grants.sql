@@ -1,6 +1,5 @@
 -- Who may use Quorate's objects is decided here, and nowhere else. PostgreSQL gives a new object what the default privileges
 -- of the database say, so each installation, and each function that creates an object later, ends with set_privileges.
--- See docs/decisions/operations.md#quorate-sets-their-privileges.
 
 -- public_functions names the functions of schema quorate that every role may call. A function needs that if the manual has
 -- it, or if the fence, an event trigger or a wrapper calls it with the client's rights.

@@ -1,3 +1,5 @@
+-- This file has the view of what operators have done.
+
 -- act holds a copy of the region's history.json. The sidecar fills it again after a crash.
 CREATE UNLOGGED TABLE IF NOT EXISTS quorate.act (
     id      text NOT NULL,

@@ -1,6 +1,6 @@
 -- Schemas of main can join a shard that keeps its log. On their way they have a row in quorate.joining, and their tables have a fence
 -- that lets nobody pass. Main's leader closes them before it proposes the join, and every region opens them when the shard's leader has
--- admitted them. Nothing here looks at the shard's other tables. See docs/decisions/shards.md#a-schema-joins-a-shard-that-stays-apart.
+-- admitted them. Nothing here looks at the shard's other tables.
 
 CREATE OR REPLACE FUNCTION quorate_fence.closed() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN

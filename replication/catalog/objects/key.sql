@@ -1,3 +1,5 @@
+-- This file protects the key that signs Quorate's messages.
+
 -- identity.ddl_key authenticates Quorate's messages. Row security without a policy hides it from roles that
 -- read or write every table, such as pg_read_all_data. catalog.ProtectKey does that for an existing identity.
 DO $$ BEGIN

@@ -1,3 +1,5 @@
+-- This file raises the log level, and says whether that is the newest.
+
 -- at_newest_level reports whether every region can read all that this release writes. It is the only question that may be asked
 -- of the log level: see catalog.LevelMin.
 CREATE OR REPLACE FUNCTION quorate.at_newest_level() RETURNS boolean

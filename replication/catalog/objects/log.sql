@@ -1,3 +1,5 @@
+-- This file has the view of recent commits.
+
 -- log_columns holds the shared log as the sidecar appends it, once a second. A row has all
 -- transactions of that second that one region committed to the same tables, one element of
 -- the arrays for each. Numbers are distances from those of its first transaction, in 32 bits;

@@ -1,6 +1,5 @@
 -- A region that does not lead remembers how far each sequence must be when it begins to lead. So a
 -- promotion reads no table of the application.
--- See docs/decisions/sequences-and-types.md#marks-keep-sequences-from-repeating-values.
 
 -- last_mark holds the mark to which each sequence was last set here. A client's setval may set it
 -- back where the region does not lead, and neither an error nor the end of the session undoes that.

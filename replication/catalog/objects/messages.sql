@@ -1,3 +1,5 @@
+-- This file decides which logical messages of an application go into the log.
+
 -- keep_messages runs before an application's transactional message. If the message belongs in a
 -- log, it writes a signed mark, and capture keeps the messages that follow the mark. So the WAL
 -- itself says what is kept: a commit that is decoded again gives the same entry, whatever the

@@ -1,7 +1,6 @@
 -- Above READ COMMITTED a command still finds the catalogs as they are now, but the queries that describe its result see them with the
 -- transaction's snapshot. They would miss a newer column, partition, type or function, and followers would get another result. So a
 -- command whose result goes into the log fails with 40001 if the snapshot is too old to describe it.
--- See docs/decisions/schema-changes.md#overlapping-schema-changes.
 
 -- is_replaced reports whether a transaction that has committed since the snapshot has replaced or deleted a row. replacer is the row's xmax.
 CREATE OR REPLACE FUNCTION quorate.is_replaced(replacer xid) RETURNS boolean

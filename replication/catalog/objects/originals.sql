@@ -1,3 +1,5 @@
+-- This file lets Quorate's own functions call built-in ones past their wrappers.
+
 -- Quorate's own functions call wrapped built-in functions through these, and get them inline. So they pay nothing for the wrappers
 -- in builtins.sql, and get the server's own answers. bypass_wrappers keeps the names in these bodies up to date. The bodies are
 -- strings, because pg_upgrade could not restore a parsed one that names a renamed function.

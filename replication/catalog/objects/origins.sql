@@ -1,7 +1,7 @@
 -- A program that applies the changes of another server keeps its position in a replication origin. PostgreSQL writes that
 -- position into the commit record, where no other region finds it, and no repair can take it back. So
 -- wrappers of the functions of origins call those below, and the position is a row of the applier's own transaction.
--- The wrappers run as a superuser, and pass the calls of the sidecar on to PostgreSQL. See docs/decisions/subscribers.md.
+-- The wrappers run as a superuser, and pass the calls of the sidecar on to PostgreSQL.
 
 -- origin is the only replicated table of this schema. Decoding may be told to pass over it, for the sake of other
 -- subscribers. So send_origin sends each change as a message, of which capture makes a row again.

@@ -1,3 +1,5 @@
+-- This file names transactions, and says whether one has committed.
+
 -- reached is the slot up to which the shard of quorate.identity was applied when that was last
 -- published. Transactions name it in their ids, and reading a sequence costs them less than
 -- reading quorate.published.

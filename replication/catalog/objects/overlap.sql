@@ -1,7 +1,6 @@
 -- A command reads the catalogs when it runs, and followers run it at its commit. They get another result if a transaction that has
 -- committed in between has changed what the command looked up. So COMMIT fails with 40001 in that case. footprint.sql says which
 -- keys a command reads and writes, and this file compares them.
--- See docs/decisions/schema-changes.md#overlapping-schema-changes.
 
 DO $$ BEGIN
     IF pg_catalog.to_regclass('quorate.claim') IS NOT NULL THEN

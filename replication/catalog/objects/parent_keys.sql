@@ -2,7 +2,6 @@
 -- only be added. So the shard's leader can check the key against its own copy, and has to wait for main only if that lacks the row.
 -- Three hidden triggers see to that. They are placed before the shard gets a log, and may be out of date while it is folded.
 -- Their names begin with a capital Q, so that they fire before PostgreSQL's own triggers of the key.
--- See docs/decisions/shards.md#a-foreign-key-may-lead-from-a-shard-to-main.
 
 -- is_shared reports whether a table can be such a parent. Only main's leader has the rows of an unlogged one.
 CREATE OR REPLACE FUNCTION quorate.is_shared(parent oid) RETURNS boolean

@@ -1,3 +1,5 @@
+-- This file records how far replay is in the log of each further shard.
+
 -- move_position moves the position of replay in the log of a shard beside main, within the
 -- transaction that applies the slots up to there, and returns that transaction's id. If it
 -- has written nothing, it need not write a commit record for this alone: unless forced, the

@@ -1,7 +1,7 @@
 -- Replication slots of the cluster are served from the log, where a consumer may be far behind the
 -- catalogs. So the log says what publications and tables were like at each change:
 -- while there is a publication, a command that changes these facts is followed by a message with
--- them. Package walsend reads it. See docs/decisions/subscribers.md#publications-as-of-each-change.
+-- them. Package walsend reads it.
 
 -- sent_fact has what the log says about each table and publication, under this region's OIDs. A
 -- crash empties it together with fact_term, and then all facts are sent again.

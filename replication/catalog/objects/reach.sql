@@ -2,7 +2,6 @@
 -- when the role may have more. So the leader lists the objects that the command has reached, and the
 -- other regions run it on just these. Both commands find a role's objects in pg_shdepend, and skip the
 -- rows of other databases. Replay gives the remaining rows the number of no database meanwhile.
--- See docs/decisions/roles-and-databases.md#reassign-owned-and-drop-owned.
 
 -- reach_max bounds a list. A command that reaches more objects is sent without one.
 CREATE OR REPLACE FUNCTION quorate.reach_max() RETURNS integer LANGUAGE sql IMMUTABLE AS 'SELECT 1000000';

@@ -2,7 +2,6 @@
 -- of the deleted rows, and the inserted rows. The deleted rows are visible only to the snapshot with which the command began. A
 -- STABLE function reads with the snapshot of its caller, so quorate_fence.ddl_end and the first two functions here must stay STABLE.
 -- Whenever the difference is not certain, send_contents sends all rows.
--- See docs/decisions/schema-changes.md#a-concurrent-refresh-sends-the-difference.
 
 -- keep_former_rows runs after each refresh, and keeps the command's snapshot in a cursor. A cursor's query runs with the rights of
 -- the role that fetches from it. So this one gives a client nothing, and one of the client with this name must go before

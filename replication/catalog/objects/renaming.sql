@@ -1,7 +1,6 @@
 -- Rows refer to types, labels and other objects by number, so the server lets a command rename them while transactions have
 -- uncommitted rows. The log has names: such rows would reach the other regions under a name that no longer exists there.
 -- So a renaming waits for the writers of tables, and rows that travel with a command are part of its footprint.
--- See docs/decisions/replay.md#names-that-are-gone.
 
 -- naming_types returns the types whose values change their text when an object of a catalog gets another name or schema.
 CREATE OR REPLACE FUNCTION quorate.naming_types(catalog oid) RETURNS oid[]

@@ -1,3 +1,5 @@
+-- This file runs a command of the log with the role and the settings of its client.
+
 -- replay runs a command of the log as the leader's session ran it: as the same role and
 -- under the same settings. It returns false if this region has no such role. The leader
 -- has already checked what the role may do, so replay lends it any missing right, in

@@ -1,5 +1,5 @@
 -- A server with many roles sends only those that have changed. It finds them by a
--- stamp for each role. See docs/decisions/roles-and-databases.md#only-changed-roles-are-sent.
+-- stamp for each role.
 
 -- roles_few_max is the number of roles up to which all are sent each time.
 CREATE OR REPLACE FUNCTION quorate.roles_few_max() RETURNS integer LANGUAGE sql IMMUTABLE AS 'SELECT 64';

@@ -1,3 +1,5 @@
+-- This file recognizes the sidecar's own sessions.
+
 -- is_sidecar reports whether a sidecar has opened the session. Package pgsession gives each of its sessions this
 -- setting when it connects, so RESET keeps it. Any role can make the setting, so it counts only for the owner of schema
 -- quorate, as which the sidecar logs in, and for a role that is a superuser or can become one. Replay calls this for

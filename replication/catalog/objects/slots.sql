@@ -1,3 +1,5 @@
+-- This file has the state of the cluster's replication slots.
+
 -- slot_state has one row, a catalog.SlotState, once a role may use the cluster's replication slots.
 -- The slots themselves are in the log: see package replicationslots.
 CREATE UNLOGGED TABLE IF NOT EXISTS quorate.slot_state (

@@ -2,7 +2,6 @@
 -- whether it has their rows or not. Clients therefore get another one: the last snapshot that the leader has sent through the log,
 -- and the commits that replay has applied since. Both are rows, so they are exactly as old as the other rows that a statement sees.
 -- Nothing is sent or stored until a client of the database has asked for a snapshot.
--- See docs/decisions/sequences-and-types.md#a-followers-snapshot-comes-through-the-log.
 
 -- leader_snapshot has one row from then on.
 CREATE TABLE IF NOT EXISTS quorate.leader_snapshot (

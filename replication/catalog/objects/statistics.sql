@@ -1,3 +1,5 @@
+-- This file lets followers analyze the tables that the leader has analyzed.
+
 -- No event trigger sees ANALYZE, but the server counts it. The region that leads a table's log
 -- sends the table's name, replay queues it, and each region analyzes it beside replay: see
 -- package statistics. Both tables are unlogged, like the counters that they go with.

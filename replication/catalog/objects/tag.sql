@@ -1,6 +1,5 @@
 -- A gateway gives a session the start-up setting quorate.tag. Each transaction of that session puts the
 -- tag into its entry, so that the log says what became of a request whose answer was lost.
--- See docs/decisions/gateway.md#the-log-names-the-session-of-each-transaction.
 
 -- opening_time says when each row of quorate.opening was written. A crash empties it, and ends all sessions.
 CREATE UNLOGGED TABLE IF NOT EXISTS quorate.opening_time (shard text PRIMARY KEY, opened timestamptz NOT NULL);

@@ -1,3 +1,5 @@
+-- This file tries whether an ordinary role could write through the fence.
+
 -- try_fence fails unless a role without any privilege of its own can write to its table, truncate it and alter it. Then the
 -- region can take writes. The fence is opened for that, and all is rolled back. The caller's transaction is bookkeeping.
 CREATE OR REPLACE FUNCTION quorate.try_fence() RETURNS void

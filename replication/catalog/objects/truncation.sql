@@ -1,3 +1,5 @@
+-- This file refuses a script's TRUNCATE of Quorate's own tables.
+
 -- A superuser's script that empties all tables of the database finds Quorate's too, and the region would lose its identity.
 -- So each of them has a trigger that refuses TRUNCATE, except from the sidecar and from the functions that move a fence.
 CREATE OR REPLACE FUNCTION quorate.refuse_truncation() RETURNS trigger

@@ -5,7 +5,6 @@
 -- Arrays, composite values, ranges and parsed expressions contain the OID of their type. An OID
 -- therefore changes only while nothing but plain columns of the catalogs refers to it. Otherwise
 -- the type keeps the OID that this server gave it.
--- See docs/decisions/sequences-and-types.md#a-type-has-one-oid-in-all-regions.
 
 -- type_family returns a type and those that the server creates with it: its array, its
 -- multirange, and the array of that. 0 stands for one that does not exist.

@@ -1,7 +1,7 @@
 -- After a schema change was rolled back to a savepoint, logical decoding may see a later change of the same transaction
 -- too early, and describe earlier rows by the later names. Followers stop at a name that they do not know yet. But a name
 -- that passes from one object to another would fit, so that is refused.
--- See docs/decisions/replay.md#a-fault-of-the-decoder-after-rollback-to.
+-- See docs/decisions/schema-changes.md#a-fault-of-the-decoder-after-rollback-to.
 
 -- A session's currval of commands_begun has the id of its transaction, and below that the number of schema changes which
 -- that transaction has begun. No rollback changes it.

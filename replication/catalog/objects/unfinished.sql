@@ -1,7 +1,7 @@
 -- A concurrent command commits on its way, and no event trigger fires if it is interrupted. It leaves an invalid
 -- index, or a partition whose detaching is pending, and these decide what later commands do.
 -- The region that takes a table's writes sends them, as the state of that table. unfinished_replay.sql has the
--- other side. See docs/decisions/schema-changes.md#interrupted-commands.
+-- other side.
 
 -- unfinished has a row for each of these objects that the log has, with the state in which this region last sent
 -- or got it: valid, ready, idle or dead for an index, pending for a partition. The index of a CREATE INDEX CONCURRENTLY is

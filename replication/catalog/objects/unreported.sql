@@ -1,6 +1,6 @@
 -- PostgreSQL fires no event trigger for a table or materialized view that is created within
 -- EXPLAIN ANALYZE, nor for the mark that CLUSTER … USING leaves on an index. The leader finds
--- these in the catalogs and sends them. See docs/decisions/schema-changes.md#what-postgresql-does-not-report.
+-- these in the catalogs and sends them.
 
 -- unsent lists tables that have a fence although the log lacks their definition.
 CREATE TABLE IF NOT EXISTS quorate.unsent (relation oid PRIMARY KEY);

@@ -9,7 +9,7 @@ import (
 const KeepSetting = "quorate.keep_session"
 
 // Keep says what becomes of a session at listen.postgres when its leader fails.
-// See docs/decisions/gateway.md#a-session-chooses-its-fate.
+// See docs/decisions/gateway.md#sessions-outlast-the-leader.
 type Keep string
 
 // The choices.
@@ -46,7 +46,7 @@ func parseKeepSessions(value string) (_ Keep, valid bool) {
 func (c *Config) KeepsSessions() Keep { return cmp.Or(c.Gateway.KeepSessions, KeepSafe) }
 
 // FailoverError is the kind of error that ends a session which has lost its transaction with the leader.
-// See docs/decisions/gateway.md#a-session-chooses-its-fate.
+// See docs/decisions/gateway.md#sessions-outlast-the-leader.
 type FailoverError string
 
 // FailoverConnection, an error of class 08, is the only kind.

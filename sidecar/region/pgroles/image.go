@@ -11,7 +11,7 @@ import (
 
 // An image brings its roles to the server before it is complete, and they are set back if the load is given up.
 // An entry at which replay has stopped must not take one of them meanwhile.
-// See docs/decisions/replay.md#names-that-are-gone.
+// See docs/decisions/schema-changes.md#replay.
 
 // setBackWithin limits how long replay waits for the roles after a restart, before it reports a stop. They cannot be
 // set back if roles.json is lost.

@@ -1,7 +1,7 @@
 // Package database runs the replicated databases of a region's server. A Database is one of them with its sessions,
 // and a Set does each step of a region for all of them. The first one is that of postgres.dsn: it also has the cluster's
 // records, the roles and the shards. The commits of the further ones go into main's log too, in the order of the server's
-// WAL. See docs/decisions/roles-and-databases.md#all-replicated-databases-share-one-log.
+// WAL.
 //
 // What is always true:
 //

@@ -1,5 +1,5 @@
 // Package site describes where a sidecar runs: as the usual installation of its machine, as a named instance beside
-// others (docs/decisions/operations.md#a-second-cluster-on-a-machine), or in a pod of the Helm chart.
+// others, or in a pod of the Helm chart.
 //
 // Invariants:
 //

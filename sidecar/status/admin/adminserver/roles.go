@@ -56,8 +56,8 @@ func permit(ctx context.Context, needed credentials.Role) error {
 }
 
 // roleOf returns the role of a caller that the server has let in. Anyone who can read this region's key on
-// its machine is its administrator
-// (docs/decisions/security.md#a-regions-key-administers-it-from-its-own-machine).
+// its machine is its administrator, because somebody must be able to recover
+// when the machine with the operators' certificates is down.
 func roleOf(id credentials.Identity) credentials.Role {
 	if id.Region != "" {
 		return credentials.RoleAdmin
