@@ -21,7 +21,19 @@ type repository struct {
 // external matches a destination with a scheme or a host.
 var external = regexp.MustCompile(`^([a-zA-Z][a-zA-Z0-9+.-]*:|//)`)
 
-// follow returns why a link in the page named from leads nowhere, or nil.
+// isForUsers reports whether a page is written for users. The manual's index is not counted, because it lists the pages for developers too.
+func isForUsers(page string) bool {
+	switch top, _, nested := strings.Cut(page, "/"); {
+	case !nested:
+		return page != "CONTRIBUTING.md"
+	case top == "docs":
+		return page != "docs/README.md" && !strings.HasPrefix(page, "docs/internals/") && !strings.HasPrefix(page, decisionsDir)
+	default:
+		return top == "examples" || top == "deploy"
+	}
+}
+
+// follow returns why a link in the page named from leads nowhere or is not allowed, or nil.
 func (r repository) follow(from, destination string) error {
 	if destination == "" {
 		return errors.New("the destination is empty")
@@ -47,6 +59,9 @@ func (r repository) follow(from, destination string) error {
 			return fmt.Errorf("git does not track %s", target)
 		}
 		return fmt.Errorf("%s does not exist", target)
+	}
+	if r.pages[from] != nil && isForUsers(from) && strings.HasPrefix(target+"/", decisionsDir) {
+		return errors.New("a page for users must not link into the decisions: give the rule in place")
 	}
 	// GitHub shows a directory with its README.
 	if readme := path.Join(target, "README.md"); r.pages[readme] != nil {

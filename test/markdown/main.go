@@ -1,6 +1,7 @@
 // Command markdown checks the code fences and the links of all Markdown files that git tracks.
 // In the manual it also refuses commit hashes and talk of past versions, and in every other tracked file
-// a citation of a page or a heading that the manual does not have. It prints each fault as
+// a citation of a page or a heading that the manual does not have. Each page must keep its budget of words
+// in budgets.txt, and no page for users may link into the decisions. It prints each fault as
 // "file:line: what is wrong". It makes no network request, so a link to another site is not followed.
 //
 //	go run ./test/markdown
@@ -44,7 +45,16 @@ func checkRepository() ([]fault, error) {
 	if err != nil {
 		return nil, err
 	}
-	return check(os.DirFS(root), strings.FieldsFunc(tracked, func(r rune) bool { return r == 0 }))
+	repo, err := readRepository(os.DirFS(root), strings.FieldsFunc(tracked, func(r rune) bool { return r == 0 }))
+	if err != nil {
+		return nil, err
+	}
+	faults, err := repo.checkTexts()
+	if err != nil {
+		return nil, err
+	}
+	overruns, err := repo.checkBudgets()
+	return append(faults, overruns...), err
 }
 
 func git(args ...string) (string, error) {
@@ -66,9 +76,8 @@ type fault struct {
 
 func (f fault) String() string { return fmt.Sprintf("%s:%d: %s", f.file, f.line, f.what) }
 
-// check returns the faults of the Markdown files among tracked, by file and line, and then the
-// faults in the citations of all tracked files.
-func check(files fs.FS, tracked []string) ([]fault, error) {
+// readRepository parses the Markdown files among tracked.
+func readRepository(files fs.FS, tracked []string) (repository, error) {
 	repo := repository{files: files, tracked: map[string]bool{".": true}, pages: map[string]*page{}}
 	for _, name := range tracked {
 		if _, err := fs.Lstat(files, name); errors.Is(err, fs.ErrNotExist) {
@@ -80,30 +89,32 @@ func check(files fs.FS, tracked []string) ([]fault, error) {
 		if ext := strings.ToLower(path.Ext(name)); ext == ".md" || ext == ".markdown" {
 			source, err := fs.ReadFile(files, name)
 			if err != nil {
-				return nil, err
+				return repository{}, err
 			}
 			repo.pages[name] = parsePage(name, source)
 		}
 	}
 	if len(repo.pages) == 0 {
-		return nil, errors.New("git tracks no Markdown file here")
+		return repository{}, errors.New("git tracks no Markdown file here")
 	}
+	return repo, nil
+}
+
+// checkTexts returns the faults of the pages, by file and line, and then the faults in the citations of all tracked files.
+func (r repository) checkTexts() ([]fault, error) {
 	var all []fault
-	for _, name := range slices.Sorted(maps.Keys(repo.pages)) {
-		p := repo.pages[name]
+	for _, name := range slices.Sorted(maps.Keys(r.pages)) {
+		p := r.pages[name]
 		for _, l := range p.links {
-			if err := repo.follow(name, l.destination); err != nil {
+			if err := r.follow(name, l.destination); err != nil {
 				p.report(l.offset, "link to %s: %v", l.destination, err)
 			}
 		}
 		slices.SortStableFunc(p.faults, func(a, b fault) int { return cmp.Compare(a.line, b.line) })
 		all = append(all, p.faults...)
 	}
-	for _, name := range tracked {
-		if !repo.tracked[name] {
-			continue
-		}
-		faults, err := repo.checkCitations(name)
+	for _, name := range slices.Sorted(maps.Keys(r.tracked)) {
+		faults, err := r.checkCitations(name)
 		if err != nil {
 			return nil, err
 		}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"io/fs"
 	"slices"
 	"strings"
 	"testing"
@@ -108,6 +109,31 @@ func TestCitations(t *testing.T) {
 	if !slices.Equal(faults, want) {
 		t.Errorf("got  %v\nwant %v", faults, want)
 	}
+}
+
+func TestUsersAreNotSentToTheDecisions(t *testing.T) {
+	for page, refused := range map[string]bool{
+		"README.md": true, "docs/upgrading.md": true, "docs/guides/shards.md": true, "examples/README.md": true,
+		"CONTRIBUTING.md": false, "docs/README.md": false, "docs/internals/paxos.md": false, decisionsDir + "a.md": false, "test/README.md": false,
+	} {
+		const decision = decisionsDir + "code.md"
+		files := fstest.MapFS{page: {Data: []byte("[a](/" + decision + "#why) [b](/" + decisionsDir + ")\n")}, decision: {Data: []byte("# Why\n")}}
+		faults, err := check(files, []string{page, decision})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if refused && len(faults) != 2 || !refused && len(faults) != 0 {
+			t.Errorf("%s has the faults %v, but refusing both links is %v", page, faults, refused)
+		}
+	}
+}
+
+func check(files fs.FS, tracked []string) ([]fault, error) {
+	repo, err := readRepository(files, tracked)
+	if err != nil {
+		return nil, err
+	}
+	return repo.checkTexts()
 }
 
 // checkPages checks each case as docs/page.md of a small repository, in each encoding.
