@@ -35,6 +35,9 @@ put 0644 README.md "$doc"
 put 0644 CHANGELOG.md "$doc"
 put 0644 LICENSE "$doc"
 put 0644 deploy/package/region.yaml "$doc/examples"
+for example in examples/retry/*; do
+	put 0644 "$example" "$doc/examples/retry"
+done
 for page in docs/* docs/*/*; do
 	[ -d "$page" ] || put 0644 "$page" "$doc/${page%/*}"
 done

@@ -104,7 +104,7 @@ func Room(ctx context.Context, conn *pgx.Conn, databases int) ([]Problem, error)
 	case databases > DatabasesLimit:
 		return []Problem{{Name: "databases", Fatal: true,
 			Text: fmt.Sprintf("the server has %d databases to replicate, and the limit of a cluster is %d", databases, DatabasesLimit),
-			Mend: "drop some, or move them to another cluster: see docs/guides/second-application.md"}}, nil
+			Mend: "drop some, or move them to another cluster: see docs/guides/installation.md#a-second-cluster-on-the-same-machines"}}, nil
 	}
 	return shortfalls(ctx, conn, func(b bound) (int, Problem) {
 		return b.needs(databases), Problem{Name: "databases", Fatal: true,

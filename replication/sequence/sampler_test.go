@@ -32,6 +32,7 @@ func TestOnPostgres(t *testing.T) {
 		{"marks are applied and tolerate what is gone", applyMarks},
 		{"the marks of a former leader set nothing back", raiseMarks},
 		{"sequences skip values, and keep most of a short range", skipValues},
+		{"the guide's query advances sequences after a restore", skipAsTheGuideSays},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			name := fmt.Sprintf("seq%d", i)

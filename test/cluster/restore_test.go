@@ -439,7 +439,7 @@ func verifiesByRestoring(t *testing.T, r restoring) {
 	r.wantTrue("postgres", "SELECT NOT EXISTS (SELECT FROM pg_database WHERE datname ~ 'quorate')")
 }
 
-// foundsNewCluster takes the steps of docs/guides/restore.md, "A new cluster". The first region has lost its
+// foundsNewCluster takes the steps of docs/guides/backups.md, "A new cluster". The first region has lost its
 // machine, so the restore has only the store; the others keep their servers.
 func foundsNewCluster(t *testing.T, r restoring) {
 	want := r.commit(r.Leader(), "INSERT INTO customers (name) VALUES ('last')")

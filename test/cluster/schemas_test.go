@@ -14,14 +14,14 @@ import (
 	"quorate/test/checkout"
 )
 
-// The SQL of docs/guides/second-application.md gives each role of the page's database.yml what it would
+// The SQL of docs/guides/installation.md gives each role of the page's database.yml what it would
 // have with a database of its own: tables under the same names as the others', its own dump, and no way into theirs.
 func schemaForEachApplication(t *testing.T, c *Cluster) {
 	root, err := checkout.Root()
 	if err != nil {
 		t.Fatal(err)
 	}
-	page, err := os.ReadFile(filepath.Join(root, "docs/guides/second-application.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs/guides/installation.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

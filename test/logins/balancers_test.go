@@ -33,7 +33,7 @@ func codeOf(t *testing.T, page, language string) string {
 type balanced struct{ *site }
 
 const (
-	balancerPage = "load-balancers.md"
+	balancerPage = "connecting.md"
 	balancer     = "10.9.0.7"
 	bouncer      = "host=127.0.0.1 port=6432 sslmode=disable default_query_exec_mode=exec"
 )
@@ -51,7 +51,7 @@ func startBalanced(t *testing.T) balanced {
 		}
 	}, "--host", balancer)
 	first := s.regions[0]
-	s.run(s.psql(first, "app", codeOf(t, balancerPage, "sql"), codeOf(t, "who-connected.md", "sql"), "CREATE ROLE shop LOGIN PASSWORD 'secret'",
+	s.run(s.psql(first, "app", codeOf(t, balancerPage, "sql"), codeOf(t, "security.md", "sql"), "CREATE ROLE shop LOGIN PASSWORD 'secret'",
 		"CREATE TABLE orders (id int PRIMARY KEY)", "GRANT ALL ON orders, audit TO shop", "CREATE TRIGGER audit AFTER INSERT ON orders EXECUTE FUNCTION audit()"))
 
 	s.write(s.path("haproxy.cfg"), codeOf(t, balancerPage, "haproxy"))

@@ -13,7 +13,7 @@
 //
 //	go test ./test/logins -run '^TestLogins$' -timeout 1h -v -logins.duration=20m -logins.seed=7
 //
-// TestChains tries many more chains and lists against one server. TestLoadBalancers runs the configurations of docs/guides/load-balancers.md, and TestCostOfALogin measures.
+// TestChains tries many more chains and lists against one server. TestLoadBalancers runs the configurations of docs/guides/connecting.md, and TestCostOfALogin measures.
 //
 // The tests need root, because they run in namespaces of their own, where they have many addresses and their own /etc/hosts.
 // deploy/setup.sh logins installs slapd, HAProxy and PgBouncer.

@@ -2,7 +2,7 @@
 # Three Debian machines with systemd and PostgreSQL become a cluster by the commands that
 # docs/start/install.md prints. While clients on each machine write, a fourth joins, sidecars and machines
 # are restarted and lose their power, and every acknowledged row must be there once. Then a
-# second cluster is made beside the first and removed, as docs/guides/second-application.md prints. Needs
+# second cluster is made beside the first and removed, as docs/guides/installation.md prints. Needs
 # root, debootstrap, systemd-container and a network for apt-get, and takes some minutes.
 #
 # machines.sh [FILE.deb]   by default that of bin/package for this machine, which is built if missing
@@ -246,7 +246,7 @@ for n in 1 2 3 4; do
 done
 on 1 'paxosctl verify' | tail -1
 
-page=docs/guides/second-application.md
+page=docs/guides/installation.md
 follow 'A second cluster on the same machines' 3
 until_true 60 "the second cluster is healthy" shop_is_healthy 1
 shop() { on "$1" "psql -qAtX postgres://shop:secret@10.$1.0.5:7484/app -c '$2'"; }

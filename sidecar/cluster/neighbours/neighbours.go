@@ -99,7 +99,7 @@ func sharedServer(ctx context.Context, cfg config.Config, n Neighbour) error {
 	}
 	_, address := pgconn.NetworkAddress(own.Host, own.Port)
 	return fmt.Errorf("the PostgreSQL server at %s belongs to %s, and each cluster needs a server of its own: "+
-		"create one, and name its port in --dsn or postgres.dsn (docs/guides/second-application.md). If that sidecar is gone for good, remove its configuration", address, n.Site)
+		"create one, and name its port in --dsn or postgres.dsn (docs/guides/installation.md). If that sidecar is gone for good, remove its configuration", address, n.Site)
 }
 
 // askWithin bounds the question to one server.

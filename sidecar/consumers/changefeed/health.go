@@ -116,7 +116,7 @@ func describeWeakness(cfg *config.Config, feedSurvives, databaseSurvives int) (t
 	case len(without) > 0:
 		return text + "set regions[].nats_route of " + strings.Join(without, ", ") + " in every region, and restart the sidecars", fixes.CorrectConfig.Text()
 	case feedSurvives == (feed.ReplicasFor(len(servers))-1)/2:
-		return text + "a stream has five replicas at most, and needs a majority of them", fixes.ShowFile.Text("/usr/share/doc/quorate/docs/guides/feed.md")
+		return text + "a stream has five replicas at most, and needs a majority of them", fixes.ShowFile.Text("/usr/share/doc/quorate/docs/guides/subscribers.md")
 	}
 	return text + "a region's NATS server has not joined yet (each needs feed.enabled, this version, and room for feed.max_bytes), or a removed region's sidecar still runs", showFeedLog
 }

@@ -172,7 +172,7 @@ type Gateway struct {
 	// SessionsPerAddressMax is the largest number of sessions from one address, such as
 	// that of an application server.
 	SessionsPerAddressMax int `yaml:"sessions_per_address_max"`
-	// ProxyProtocolFrom is the addresses and networks of [load balancers](../guides/load-balancers.md)
+	// ProxyProtocolFrom is the addresses and networks of [load balancers](../guides/connecting.md#haproxy)
 	// that begin each connection with a PROXY header, which has the client's address. Connections from
 	// these must have a header, and others must not.
 	ProxyProtocolFrom []string `yaml:"proxy_protocol_from,omitempty"`
@@ -228,7 +228,7 @@ type Region struct {
 	Peer string `yaml:"peer"`
 	// NATSRoute is the host:port of its listen.nats_cluster, as reached from this
 	// region. Needed only with the embedded feed. A witness
-	// without one holds no copy of the feed, which then [survives fewer losses](../guides/feed.md#what-it-survives).
+	// without one holds no copy of the feed, which then [survives fewer losses](../guides/subscribers.md#what-it-survives).
 	NATSRoute string `yaml:"nats_route,omitempty"`
 }
 
@@ -387,7 +387,7 @@ type Verify struct {
 // Tracing is the export of trace spans.
 type Tracing struct {
 	// OTLP is the OTLP/gRPC endpoint, http://host:port or https://host:port;
-	// empty turns tracing off, unless OpenTelemetry's [environment variables](tracing.md#environment-variables) name one.
+	// empty turns tracing off, unless OpenTelemetry's [environment variables](status.md#traces) name one.
 	OTLP string `yaml:"otlp"`
 	// SampleRatio is the share of transactions that are traced although their client
 	// started no trace, above 0 and up to 1. Set the same in all regions, or traces are
@@ -408,11 +408,11 @@ type Feed struct {
 	MaxBytes ByteSize `yaml:"max_bytes"`
 }
 
-// Backup is where and how often [backups](../guides/backup-store.md) are stored. Must be the same in every
+// Backup is where and how often [backups](../guides/backups.md) are stored. Must be the same in every
 // region.
 type Backup struct {
 	// Store is a directory that all regions have mounted, or
-	// [`s3://BUCKET/PREFIX`](../guides/backup-store.md#s3). Empty: no backups.
+	// [`s3://BUCKET/PREFIX`](../guides/backups.md#s3). Empty: no backups.
 	Store string `yaml:"store"`
 	// Recipients is a list of public keys of age. The private key of any of them decrypts
 	// the backups.

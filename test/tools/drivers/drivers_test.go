@@ -374,33 +374,49 @@ func TestDoubt(t *testing.T) {
 	}
 }
 
-// What docs/guides/connecting.md recommends is what ran here.
+// What docs/guides/connecting.md and examples/retry recommend is what ran here.
 func TestDocumentation(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/guides/connecting.md")
+	const guide, examples = "docs/guides/connecting.md", "examples/retry/"
+	for file, copies := range map[string][]string{
+		"pgx.go":                {guide, examples + "retry.go"},
+		"driver.py":             {guide},
+		"Jdbc.java":             {guide},
+		"../node/driver.mjs":    {guide},
+		"psql.sh":               {examples + "retry.sh"},
+		"sql.go":                {examples + "retry.go"},
+		"../node/sequelize.mjs": {examples + "sequelize.mjs"},
+		"kept.go":               {examples + "retry.go"},
+		"kept.py":               {examples + "repeat.py"},
+		"Kept.java":             {examples + "Repeat.java"},
+		"../node/kept.mjs":      {examples + "repeat.mjs"},
+	} {
+		helper, indent := helperOf(t, file)
+		for _, name := range copies {
+			published, err := os.ReadFile("../../../" + name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			want := helper
+			if name == guide { // The guide shows a method without its class.
+				want = strings.ReplaceAll(helper, "\n"+indent, "\n")
+			}
+			if !strings.Contains(string(published), want) {
+				t.Errorf("%s does not have the helper of %s:%s", name, file, want)
+			}
+		}
+	}
+}
+
+// helperOf returns the lines of a program between "retry" and "end", with a newline before and after them, and their indentation.
+func helperOf(t *testing.T, file string) (helper, indent string) {
+	t.Helper()
+	source, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, file := range []string{"psql.sh", "pgx.go", "sql.go", "driver.py", "Jdbc.java", "../node/driver.mjs", "../node/sequelize.mjs",
-		"kept.go", "kept.py", "Kept.java", "../node/kept.mjs"} {
-		b, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		lines := strings.Split(string(b), "\n")
-		var helper []string
-		within, indent := false, ""
-		for _, line := range lines {
-			switch trimmed := strings.TrimLeft(line, " \t/#"); {
-			case trimmed == "retry" && !within:
-				within, indent = true, line[:strings.IndexAny(line, "/#")]
-			case trimmed == "end" && within:
-				within = false
-			case within:
-				helper = append(helper, strings.TrimPrefix(line, indent))
-			}
-		}
-		if text := strings.TrimSpace(strings.Join(helper, "\n")); text == "" || !strings.Contains(string(page), "\n"+text+"\n") {
-			t.Errorf("docs/guides/connecting.md does not have the helper of %s:\n%s", file, text)
-		}
+	found := regexp.MustCompile(`(?ms)^([ \t]*)(?://|#) retry(\n.+?\n)\s*(?://|#) end$`).FindSubmatch(source)
+	if found == nil {
+		t.Fatalf("%s has no helper", file)
 	}
+	return string(found[2]), string(found[1])
 }
