@@ -49,7 +49,7 @@ func (b *backend) examine(ctx context.Context, within time.Duration) *diagnosisp
 func (b *backend) known() region.Examined {
 	s, note := b.running()
 	if s != nil {
-		return s.region.Examine(health.Of(s.feed.Weakness()), health.Of(s.archiver.Weakness()))
+		return s.region.Examine(health.Of(s.feed.Weakness()), health.Of(s.archiver.Weakness()).In(health.NoRestoreVerified))
 	}
 	return region.Examined{Silent: true, Findings: []*diagnosispb.Finding{{Severity: diagnosis.SeverityError, Region: b.cfg.Region, Check: "health",
 		Code: string(b.outside().Problems[0]), Problem: cmp.Or(b.seeding.Problem(), b.seeding.String(), note), Fix: fixes.ShowLog.Text()}}}

@@ -124,9 +124,7 @@ func examine(cmd *cobra.Command, a *addressing, schema bool, within time.Duratio
 	for _, f := range diagnosis.Findings(reports, quorum, ofSchema...) {
 		shown := admin.FindingView{Severity: f.GetSeverity(), Region: f.GetRegion(), Check: f.GetCheck(), Code: f.GetCode(), Problem: plain(f.GetProblem()),
 			Fix: fixFrom(cmd, endpoints[0], f.GetFix(), f.GetRegion())}
-		if shown.Code != "" {
-			shown.Runbook = health.Kind(shown.Code).Runbook()
-		}
+		shown.Runbook = health.Runbook(health.Kind(f.GetCode()), health.Section(f.GetSection()))
 		v.Findings = append(v.Findings, shown)
 	}
 	return v, nil

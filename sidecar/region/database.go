@@ -6,6 +6,7 @@ import (
 	"quorate/sidecar/cluster/role"
 	"quorate/sidecar/postgres/pgserver"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/status/health"
 )
 
 // incarnation is one incarnation of this region's databases. The zero value stands for one
@@ -20,6 +21,7 @@ type incarnation struct {
 	lowLevel    int                   // the log level that only this database had, so that it needs a copy; 0: none
 	seedFailed  string                // why the last attempt to load an image failed; empty: it did not
 	divergent   string                // why this database must be replaced or repaired; empty: it need not be
+	section     health.Section        // explains divergent; empty: the usual section
 	defect      role.Defect
 	rewindable  bool // the only fault is commits that were not chosen
 }

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"quorate/paxosgroup"
+	"quorate/replication/catalog"
 	"quorate/sidecar/cluster"
 	"quorate/sidecar/cluster/role"
 	"quorate/sidecar/postgres/pgserver"
@@ -72,7 +73,7 @@ func (r *Region) runIncarnations(ctx context.Context, db *pgserver.Server, membe
 
 // fail shows an error in HEALTH, and logs it if it is new.
 func (r *Region) fail(err error) {
-	problem := health.Of(outage.Server(r.cfg.Region, err), cmp.Or(pgserver.LockoutFix(err), health.CheckServer))
+	problem := health.Of(outage.Server(r.cfg.Region, err), cmp.Or(pgserver.LockoutFix(err), health.CheckServer)).In(sectionOf(err))
 	st := r.main.Group().Status()
 	if down := outage.ServerDown(r.cfg.Region, st.Membership.Votes(st.ID), err); down != "" {
 		problem = health.Of(down, outage.StartServer)
@@ -86,6 +87,20 @@ func (r *Region) fail(err error) {
 	if news {
 		r.log.Error("this region neither leads nor applies transactions until its database can be used again, retrying", "err", err)
 	}
+}
+
+// sectionOf returns the runbook's section for an error that keeps the region out of service. It is empty for a
+// server that is down, or that refuses the sidecar.
+func sectionOf(err error) health.Section {
+	_, unfit := errors.AsType[*pgserver.UnfitError](err)
+	_, otherStandby := errors.AsType[*catalog.ForeignStandbysError](err)
+	switch {
+	case errors.Is(err, pgserver.ErrForeignServer):
+		return health.ForeignServer
+	case unfit || otherStandby:
+		return health.ServerNotFit
+	}
+	return health.SectionOf(err)
 }
 
 // crowdedMax is how long the sidecar only ends idle sessions on a server where clients have used

@@ -30,8 +30,11 @@ func (r *Region) prepareRaise(ctx context.Context, db *pgserver.Server, conn *pg
 		return err
 	}
 	scope, err := upgrade.Before(former, r.others.AskReleases(ctx, r.cfg.Others(), r.clusterID))
-	if err != nil || !upgrade.ComputesValues(former.Level) {
-		return err
+	if err != nil {
+		return health.Explain(err, health.NotUpgraded)
+	}
+	if !upgrade.ComputesValues(former.Level) {
+		return nil
 	}
 	return member.Mark(func(id *cluster.Identity) {
 		id.Raise = &upgrade.Raise{Incarnation: inc, From: former.Level, Scope: scope}

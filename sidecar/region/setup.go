@@ -300,8 +300,10 @@ func (r *Region) adopt(ctx context.Context, in *pgserver.Server, first *pgx.Conn
 // foreignTables says what to do with a database that another cluster, or none, has filled.
 // If no other region has a database, it may be the only copy, restored from a dump.
 func foreignTables(name string, alone bool) error {
+	remedy := ": drop it and create it empty, and it will be seeded from another region"
 	if alone {
-		return fmt.Errorf("database %s holds tables that are not this cluster's, and no other region has a database: to go on with these tables, make a new cluster: stop the sidecars of all regions, move data_dir and the log away, and start them", name)
+		remedy = ", and no other region has a database: to go on with these tables, make a new cluster: " +
+			"stop the sidecars of all regions, move data_dir and the log away, and start them"
 	}
-	return fmt.Errorf("database %s holds tables that are not this cluster's: drop it and create it empty, and it will be seeded from another region", name)
+	return health.Explain(fmt.Errorf("database %s holds tables that are not this cluster's%s", name, remedy), health.ForeignTables)
 }

@@ -29,22 +29,24 @@ func (r *Region) Examine(warnings ...health.Problem) Examined {
 	if status.Incarnation != 0 {
 		e.ReplicationSlot = pgserver.InstanceName(status.Incarnation)
 	}
-	add := func(severity string, kind health.Kind, text, fix string) {
-		e.Findings = append(e.Findings, &diagnosispb.Finding{Severity: severity, Region: r.cfg.Region, Check: "health", Code: string(kind), Problem: text, Fix: fix})
+	add := func(severity string, kind health.Kind, p health.Problem) {
+		e.Findings = append(e.Findings, &diagnosispb.Finding{Severity: severity, Region: r.cfg.Region, Check: "health", Code: string(kind),
+			Problem: p.Text, Fix: p.Fix, Section: string(p.Section)})
 	}
 	for _, p := range found.Errors() {
-		add(diagnosis.SeverityError, p.Kind, p.Text, p.Fix)
+		add(diagnosis.SeverityError, p.Kind, p.Problem)
 	}
 	for _, p := range found.Notes() {
-		add(diagnosis.SeverityWarning, p.Kind, p.Text, p.Fix)
+		add(diagnosis.SeverityWarning, p.Kind, p.Problem)
 	}
 	for _, p := range warnings {
 		if p.Text != "" {
-			add(diagnosis.SeverityWarning, "", p.Text, p.Fix)
+			add(diagnosis.SeverityWarning, "", p)
 		}
 	}
 	if status.Discarded != "" {
-		add(diagnosis.SeverityWarning, "", "transactions that had committed there only were discarded: look at the file, run on the leader what still makes sense, and move the file away", fixes.ShowFile.Text(status.Discarded))
+		add(diagnosis.SeverityWarning, "", health.Of("transactions that had committed there only were discarded: "+
+			"look at the file, run on the leader what still makes sense, and move the file away", fixes.ShowFile.Text(status.Discarded)).In(health.Discarded))
 	}
 	return e
 }
@@ -70,7 +72,7 @@ func (r *Region) reportHealth(name string, now time.Time, p *health.Report) {
 	for _, refusal := range r.others.TooOld() {
 		p.Add(health.LogLevel, health.Of(refusal, fixes.StopForUpgrade.Text()))
 	}
-	p.Add(health.Divergent, health.Of(r.database.divergent, health.FollowStatus))
+	p.Add(health.Divergent, health.Of(r.database.divergent, health.FollowStatus).In(r.database.section))
 	p.Add(health.NoSoundDatabase, health.Of(r.noSoundDatabase()))
 	if from := r.shards.AdoptedFrom(); from != "" {
 		p.Add(health.AwaitsCopies, health.Of("the cluster goes on with the database of "+from+", and takes writes when enough regions are seeded from it",

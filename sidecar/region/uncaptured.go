@@ -10,6 +10,7 @@ import (
 	"quorate/replication/capture"
 	"quorate/sidecar/cluster/role"
 	"quorate/sidecar/shard"
+	"quorate/sidecar/status/health"
 	"quorate/sidecar/status/replaystop"
 )
 
@@ -33,7 +34,7 @@ type refusal struct {
 // must be given up because of it.
 func (c *connection) uncaptured(ctx context.Context, err error) error {
 	if oversized, ok := errors.AsType[*shard.OversizedError](err); ok {
-		return c.discardCommit(ctx, capture.Begin{Xid: oversized.Xid}, oversized.Error())
+		return c.discardCommit(ctx, capture.Begin{Xid: oversized.Xid}, oversized.Error(), health.LargerThanTheLog)
 	}
 	ended, ok := errors.AsType[*capture.RefusedError](err)
 	if !ok || !replaystop.Refused(err) {
@@ -51,15 +52,16 @@ func (c *connection) uncaptured(ctx context.Context, err error) error {
 	if !giveUp {
 		return err
 	}
-	why := err.Error()
+	why, section := err.Error(), health.Undecodable
 	if tooLarge {
+		section = health.RowTooLarge
 		why = fmt.Sprintf("transaction %d wrote a row that PostgreSQL cannot send, because its text form is larger than 1 GiB (for example a bytea of more than 512 MiB): %v", ended.Begin.Xid, ended.Err)
 	}
-	return c.discardCommit(ctx, ended.Begin, why)
+	return c.discardCommit(ctx, ended.Begin, why, section)
 }
 
 // discardCommit gives up the database, because a transaction in it cannot get into the log.
-func (c *connection) discardCommit(ctx context.Context, lost capture.Begin, why string) error {
+func (c *connection) discardCommit(ctx context.Context, lost capture.Begin, why string, section health.Section) error {
 	now := time.Now()
 	// The guilty session ends before leadership does, or its gateway would run the request again under the next leader.
 	told := c.blameWriter(ctx, lost.Xid, why)
@@ -79,6 +81,9 @@ func (c *connection) discardCommit(ctx context.Context, lost capture.Begin, why 
 			defect = role.Void
 		}
 		c.region.markDefect(defect, why)
+		if c.region.database.divergent == why { // An earlier defect keeps its text and its section.
+			c.region.database.section = section
+		}
 	})
 	c.region.stoppages.Save(replaystop.Stop{
 		Incarnation: c.region.database.incarnation, Transaction: lost.Xid, Region: c.cfg.Region, Committed: lost.CommitTime,

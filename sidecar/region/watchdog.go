@@ -214,7 +214,8 @@ func (w *watchdog) stopWrites(ctx context.Context, fault error) error {
 func (w *watchdog) checkSynchronous(seen observation, err error) error {
 	_, foreign := errors.AsType[*catalog.ForeignStandbysError](err)
 	if foreign || err == nil && seen.proved && !seen.synchronous {
-		return errors.Join(errors.New("synchronous_standby_names was changed: commits no longer wait for a quorum of regions"), err)
+		changed := errors.New("synchronous_standby_names was changed: commits no longer wait for a quorum of regions")
+		return health.Explain(errors.Join(changed, err), health.ServerNotFit)
 	}
 	return nil
 }
@@ -231,7 +232,8 @@ func (w *watchdog) checkStandbys(seen observation) error {
 	again := w.suspected && seen.standbys > 0
 	w.suspected = seen.standbys > 0
 	if again {
-		return fmt.Errorf("another standby is named %q and confirms commits instead of the sidecar: stop it, and reject it in pg_hba.conf", w.conn.cfg.Postgres.ApplicationName)
+		return health.Explain(fmt.Errorf("another standby is named %q and confirms commits instead of the sidecar: stop it, and reject it in pg_hba.conf",
+			w.conn.cfg.Postgres.ApplicationName), health.ServerNotFit)
 	}
 	return nil
 }

@@ -56,7 +56,8 @@ func (s *Shard) witness(ctx context.Context) error {
 		st := s.group.Status()
 		base, err := seeding.WitnessBase(ctx, s.cfg, st.Membership, s.others.Clients(), s.set.clusterID, s.name, st.Chosen+1)
 		if err != nil {
-			s.set.health.Set(health.OutOfService, health.Of("the other regions have truncated the entries this "+s.cfg.Own().Kind+" needs: "+err.Error(), health.CheckServer))
+			s.set.health.Set(health.OutOfService, health.Of("the other regions have truncated the entries this "+s.cfg.Own().Kind+" needs: "+err.Error(),
+				health.CheckServer).In(health.AwayTooLong))
 			continue
 		}
 		if s.IsMain() {

@@ -11,6 +11,7 @@ import (
 	"quorate/paxosgroup"
 	"quorate/sidecar/host/config"
 	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
 )
 
 var noon = time.Date(2026, 12, 25, 12, 0, 0, 0, time.UTC)
@@ -74,6 +75,21 @@ func TestProblems(t *testing.T) {
 		got := f.describe(config.Default().Backup, noon).Problems
 		if tc.want == "" && len(got) > 0 || tc.want != "" && (len(got) != 1 || !strings.Contains(got[0].Problem, tc.want)) {
 			t.Errorf("%s: %q, want %q", name, got, tc.want)
+		}
+	}
+}
+
+func TestProblemsNameTheirSections(t *testing.T) {
+	for want, change := range map[health.Section]func(*facts){
+		"":                  func(f *facts) { f.caughtUp = noon.Add(-time.Minute) },
+		health.OtherHistory: func(f *facts) { f.logErr = errOtherHistory },
+		health.ImageNeeded:  func(f *facts) { f.recorded = []backup.Break{holeAt(11)} },
+		health.StoreProblem: func(f *facts) { f.expiryErr = errors.New("Access Denied") },
+	} {
+		f := healthy()
+		change(&f)
+		if got := f.describe(config.Default().Backup, noon).Problems; len(got) != 1 || got[0].Section != want {
+			t.Errorf("%q, want one problem with the section %q", got, want)
 		}
 	}
 }

@@ -45,21 +45,22 @@ func (f *facts) describe(cfg config.Backup, now time.Time) admin.BackupView {
 		Archiver: f.archiver, Images: len(f.images), Imaging: f.imaging,
 		Restorable: []admin.PeriodView{}, Breaks: []string{}, Problems: []admin.ProblemView{},
 	}
-	problem := func(fix, format string, args ...any) {
-		v.Problems = append(v.Problems, admin.ProblemView{Problem: fmt.Sprintf(format, args...), Fix: fix})
+	problem := func(section health.Section, fix, format string, args ...any) {
+		v.Problems = append(v.Problems, admin.ProblemView{Problem: fmt.Sprintf(format, args...), Fix: fix, Section: section})
 	}
 	parted := errors.Is(f.logErr, errOtherHistory)
 	if parted {
-		problem("paxosctl backup list", "nothing is backed up: %v. If the disks were set back, move the archive to another place; if this is a copy of a cluster, give it another backup.store", f.logErr)
+		problem(health.OtherHistory, "paxosctl backup list", "nothing is backed up: %v. "+
+			"If the disks were set back, move the archive to another place; if this is a copy of a cluster, give it another backup.store", f.logErr)
 	}
 	if !f.caughtUp.IsZero() {
 		lag := now.Sub(f.caughtUp)
 		switch v.LagSeconds = lag.Seconds(); {
 		case lag < lagLong(cfg) || parted:
 		case f.logErr != nil:
-			problem(showLog, "the archive is %v behind: %v", lag.Round(time.Second), f.logErr)
+			problem("", showLog, "the archive is %v behind: %v", lag.Round(time.Second), f.logErr)
 		default:
-			problem(showLog, "the archive is %v behind, because the store is slow or does not answer", lag.Round(time.Second))
+			problem("", showLog, "the archive is %v behind, because the store is slow or does not answer", lag.Round(time.Second))
 		}
 	}
 	if f.notes.Verified != nil {
@@ -72,14 +73,14 @@ func (f *facts) describe(cfg config.Backup, now time.Time) admin.BackupView {
 		v.LastImage = f.lastImageTime(now)
 		// Earlier ones stay in paxosctl backup list: nobody can mend them.
 		for _, text := range backup.MisdatedImages(f.images[max(0, len(f.images)-2):], now) {
-			problem("paxosctl doctor", "a clock is or was wrong, so a restore to a time may be refused: %s", text)
+			problem(health.StoreProblem, "paxosctl doctor", "a clock is or was wrong, so a restore to a time may be refused: %s", text)
 		}
 		breaks, open := f.breaksAhead(&f.images[0]), f.breaksAhead(newest)
 		for _, b := range breaks {
 			v.Breaks = append(v.Breaks, b.String())
 		}
 		if v.OpenBreaks = len(open); len(open) > 0 {
-			problem("paxosctl backup status", "the latest commits cannot be restored until the next image is stored: %v", open[0])
+			problem(health.ImageNeeded, "paxosctl backup status", "the latest commits cannot be restored until the next image is stored: %v", open[0])
 		}
 		if f.head != nil {
 			for _, r := range backup.Ranges(f.images, breaks, f.head.Complete) {
@@ -88,20 +89,22 @@ func (f *facts) describe(cfg config.Backup, now time.Time) admin.BackupView {
 		}
 	}
 	if f.imageErr != nil && now.Sub(f.imageFailing) > imageFailingLong {
-		problem("paxosctl backup now", "images for the backups have failed for %v: %v", now.Sub(f.imageFailing).Round(time.Second), f.imageErr)
+		problem(health.ImageNeeded, "paxosctl backup now", "images for the backups have failed for %v: %v",
+			now.Sub(f.imageFailing).Round(time.Second), f.imageErr)
 	}
 	for _, bad := range [][]backup.Problem{f.unusable, f.skipped} {
 		if len(bad) > 0 {
-			problem("paxosctl backup verify", "the backup store has %s, such as %v", diagnosis.Counted(len(bad), "unusable object"), bad[0])
+			problem(health.StoreProblem, "paxosctl backup verify", "the backup store has %s, such as %v", diagnosis.Counted(len(bad), "unusable object"), bad[0])
 		}
 	}
 	for _, region := range slices.Sorted(maps.Keys(f.regions)) {
 		if differs(f.regions, region, f.archiver) {
-			problem("paxosctl backup status", "region %s has %s, but the backups have %s: give all regions the same section backup", region, f.regions[region].settings, f.regions[f.archiver].settings)
+			problem(health.StoreProblem, "paxosctl backup status", "region %s has %s, but the backups have %s: give all regions the same section backup",
+				region, f.regions[region].settings, f.regions[f.archiver].settings)
 		}
 	}
 	if f.expiryErr != nil {
-		problem("paxosctl backup expire --dry-run", "old backups do not expire: %v", f.expiryErr)
+		problem(health.StoreProblem, "paxosctl backup expire --dry-run", "old backups do not expire: %v", f.expiryErr)
 	}
 	return v
 }
@@ -139,7 +142,7 @@ func (a *Archiver) ReportHealth(shard string, now time.Time, r *health.Report) {
 	}
 	if v := a.view(now); v.Archiver == "" || v.Archiver == a.cfg.Region.Region {
 		for _, p := range v.Problems {
-			r.Add(health.Backup, health.Of(p.Problem, p.Fix))
+			r.Add(health.Backup, health.Of(p.Problem, p.Fix).In(p.Section))
 		}
 	}
 }

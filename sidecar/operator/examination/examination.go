@@ -94,8 +94,8 @@ func Examine(ctx context.Context, s Subject, within time.Duration) *diagnosispb.
 	return e.Report
 }
 
-// addHealth adds a problem of HEALTH. If that repeats a finding, it only gives that one its code. connected says
-// whether the examination has reached PostgreSQL.
+// addHealth adds a problem of HEALTH. If that repeats a finding, it only gives that one its code and section.
+// connected says whether the examination has reached PostgreSQL.
 func (e *examination) addHealth(problem *diagnosispb.Finding, connected bool) {
 	serverDown := problem.Fix == outage.StartServer
 	unconnected := !connected && (serverDown || strings.Contains(problem.Problem, "connect to PostgreSQL") || strings.HasPrefix(problem.Problem, outage.ServerSilent))
@@ -105,7 +105,7 @@ func (e *examination) addHealth(problem *diagnosispb.Finding, connected bool) {
 	for _, f := range e.Findings {
 		repeats := strings.Contains(problem.Problem, f.Problem) || unconnected && f.Check == "postgres"
 		if repeats && (f.Code == "" || f.Code == problem.Code) {
-			f.Code = problem.Code
+			f.Code, f.Section = problem.Code, problem.Section
 			if serverDown && f.Fix == problem.Fix { // HEALTH also says whether the region votes.
 				f.Problem = problem.Problem
 			}

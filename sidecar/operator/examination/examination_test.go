@@ -79,6 +79,16 @@ func TestServerThatIsDownIsOneFinding(t *testing.T) {
 	}
 }
 
+func TestRepeatedFindingGetsTheSection(t *testing.T) {
+	const section = "#the-server-is-not-fit"
+	e := &examination{&diagnosispb.Report{Region: "r1"}}
+	e.add("error", "settings", "fsync is off", "ALTER SYSTEM SET fsync = on")
+	e.addHealth(&diagnosispb.Finding{Check: "health", Code: "out_of_service", Section: section, Problem: "fsync is off: turn it on"}, true)
+	if len(e.Findings) != 1 || e.Findings[0].GetSection() != section {
+		t.Errorf("got %v", e.Findings)
+	}
+}
+
 func TestFrozenServerIsOneFinding(t *testing.T) {
 	const login = "PostgreSQL in r1 does not answer a login in time"
 	starting := &diagnosispb.Finding{Check: "health", Code: "waiting", Problem: "this region is starting, and has waited 18s for its sessions with the first database"}

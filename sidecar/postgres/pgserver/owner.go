@@ -49,9 +49,12 @@ func (db *Server) RequireOwner(ctx context.Context, conn *pgx.Conn, clusterID, r
 	return db.BelongsTo(owner)
 }
 
+// ErrForeignServer matches the errors of BelongsTo. Its text is their beginning.
+var ErrForeignServer = errors.New("the PostgreSQL server")
+
 // BelongsTo returns the error that the server is not this region's.
 func (db *Server) BelongsTo(owner string) error {
 	_, address := pgconn.NetworkAddress(db.base.Host, db.base.Port)
-	return fmt.Errorf("the PostgreSQL server at %s belongs to %s, and was left as it is: correct postgres.dsn in region.yaml, and restart the sidecar. "+
-		"Only if no other sidecar is to use that server, run quorate uninstall", address, owner)
+	return fmt.Errorf("%w at %s belongs to %s, and was left as it is: correct postgres.dsn in region.yaml, and restart the sidecar. "+
+		"Only if no other sidecar is to use that server, run quorate uninstall", ErrForeignServer, address, owner)
 }

@@ -1,6 +1,10 @@
 package admin
 
-import "time"
+import (
+	"time"
+
+	"quorate/sidecar/status/health"
+)
 
 // BackupView is the state of the cluster's backups.
 type BackupView struct {
@@ -29,4 +33,6 @@ type PeriodView struct {
 type ProblemView struct {
 	Problem string `json:"problem"`
 	Fix     string `json:"fix"`
+	// Section is for the HEALTH of the region that has found the problem, and is not sent.
+	Section health.Section `json:"-"`
 }

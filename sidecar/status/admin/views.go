@@ -294,7 +294,7 @@ type FindingView struct {
 	Region   string `json:"region"`   // empty: the whole cluster
 	Check    string `json:"check"`
 	Code     string `json:"code,omitempty"`    // of a problem in HEALTH
-	Runbook  string `json:"runbook,omitempty"` // the section for that code
+	Runbook  string `json:"runbook,omitempty"` // the section that explains the problem
 	Problem  string `json:"problem"`
 	Fix      string `json:"fix"`
 }

@@ -1,6 +1,6 @@
 // Package health holds what is wrong with a region, by severity: the text of HEALTH, and the
 // findings of paxosctl doctor. Components report their own problems to a Board. A new problem
-// needs a line in kinds.go and a row in the runbook. Programs decide by the kind, never by the text.
+// needs a line in kinds.go and a row and a section in the runbook. Programs decide by the kind, never by the text.
 package health
 
 import (

@@ -18,7 +18,10 @@ const (
 
 // Problem is a finding in words, and the command or SQL that fixes it or shows more. One
 // without a text counts as none.
-type Problem struct{ Text, Fix string }
+type Problem struct {
+	Text, Fix string
+	Section   Section // empty: the section of the problem's kind
+}
 
 // Of makes a Problem of the two results of a function.
 func Of(text, fix string) Problem { return Problem{Text: text, Fix: fix} }

@@ -19,6 +19,16 @@ var quoted = regexp.MustCompile("`([^`]+)`")
 // row is a line of the runbook's table of HEALTH.
 type row struct{ says, remedy string }
 
+var sectionLink = regexp.MustCompile(`\]\((#[^)]+)\)`)
+
+// section returns the section of the runbook to which the row links, or an empty one.
+func (r row) section() Section {
+	if link := sectionLink.FindStringSubmatch(r.remedy); link != nil {
+		return Section(link[1])
+	}
+	return ""
+}
+
 // readRunbook returns the runbook, and the rows of each code.
 func readRunbook(t *testing.T) (page string, rows map[Kind][]row) {
 	t.Helper()
@@ -46,22 +56,55 @@ func readRunbook(t *testing.T) (page string, rows map[Kind][]row) {
 
 func TestRunbookHasEveryKind(t *testing.T) {
 	page, rows := readRunbook(t)
-	sections := map[string]bool{}
+	sections := map[Section]bool{}
 	for _, heading := range regexp.MustCompile(`(?m)^#+ (.*)`).FindAllStringSubmatch(page, -1) {
-		sections["#"+strings.NewReplacer(" ", "-", "`", "", ",", "").Replace(strings.ToLower(heading[1]))] = true
+		sections[Section("#"+strings.NewReplacer(" ", "-", "`", "", ",", "", ".", "").Replace(strings.ToLower(heading[1])))] = true
 	}
 	for _, kind := range All() {
-		section := kind.definition().section
-		links := func(r row) bool { return section == inTable || strings.Contains(r.remedy, "("+section+")") }
+		own := append([]Section{kind.definition().section}, causes[kind]...)
+		for _, section := range own {
+			links := func(r row) bool { return section == inTable || r.section() == section }
+			if !sections[section] {
+				t.Errorf("%s: the runbook has no section %s", kind, section)
+			} else if !slices.ContainsFunc(rows[kind], links) {
+				t.Errorf("%s: the runbook's table needs a row with this code that leads to %s", kind, section)
+			}
+		}
+		for _, r := range rows[kind] {
+			if section := r.section(); section != "" && !slices.Contains(own, section) {
+				t.Errorf("%s: a row leads to %s, but no problem does: define that cause in sections.go", kind, section)
+			}
+		}
+		if own[0] == inTable && kind.NeedsAction() && kind != LeaseDiffers && kind != Unclassified {
+			t.Errorf("%s needs a section of its own, to which paxosctl doctor can link", kind)
+		}
+	}
+	for _, section := range []Section{NoRestoreVerified, Discarded} {
 		if !sections[section] {
-			t.Errorf("%s: the runbook has no section %s", kind, section)
-		} else if !slices.ContainsFunc(rows[kind], links) {
-			t.Errorf("%s: the runbook's table needs a row with this code that leads to %s", kind, section)
+			t.Errorf("the runbook has no section %s", section)
 		}
 	}
 	for kind := range rows {
 		if !All().Has(kind) {
 			t.Errorf("the runbook has the code %s, and kinds.go does not", kind)
+		}
+	}
+}
+
+func TestLinkOfAProblem(t *testing.T) {
+	for _, c := range []struct {
+		kind    Kind
+		section Section
+		want    string
+	}{
+		{OutOfService, "", "docs/troubleshooting.md#postgresql-is-down"}, // also from a sidecar that sends no section
+		{OutOfService, ForeignServer, "docs/troubleshooting.md#the-server-belongs-to-another-region"},
+		{"of_a_later_release", "", "docs/troubleshooting.md#in-paxosctl-status"},
+		{"", NoRestoreVerified, "docs/troubleshooting.md#no-restore-was-verified"},
+		{"", "", ""},
+	} {
+		if got := Runbook(c.kind, c.section); got != c.want {
+			t.Errorf("Runbook(%q, %q) = %q, want %q", c.kind, c.section, got, c.want)
 		}
 	}
 }
@@ -93,7 +136,7 @@ func TestRunbookQuotesTheMessages(t *testing.T) {
 		if !ok || len(call.Args) != 2 {
 			return
 		}
-		problem, ok := call.Args[1].(*ast.CallExpr)
+		problem, ok := withoutSection(call.Args[1]).(*ast.CallExpr)
 		kind := byName[nameInHealth(call.Args[0])]
 		if !ok || kind == "" || nameInHealth(problem.Fun) != "Of" {
 			return
@@ -108,6 +151,16 @@ func TestRunbookQuotesTheMessages(t *testing.T) {
 	if checked < 10 {
 		t.Errorf("only %d messages were found in the source", checked)
 	}
+}
+
+// withoutSection returns X of the expression X.In(section), and any other expression as it is.
+func withoutSection(e ast.Expr) ast.Expr {
+	if call, ok := e.(*ast.CallExpr); ok {
+		if method, ok := call.Fun.(*ast.SelectorExpr); ok && method.Sel.Name == "In" {
+			return method.X
+		}
+	}
+	return e
 }
 
 // quotes reports whether a cell has a quotation of some length whose parts between the ellipses are all in a message.

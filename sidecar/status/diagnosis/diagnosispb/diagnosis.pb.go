@@ -451,6 +451,7 @@ type Finding struct {
 	Problem       string                 `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"` // one sentence
 	Fix           string                 `protobuf:"bytes,5,opt,name=fix,proto3" json:"fix,omitempty"`         // a command or SQL
 	Code          string                 `protobuf:"bytes,6,opt,name=code,proto3" json:"code,omitempty"`       // of a problem in HEALTH: see health.Kind
+	Section       string                 `protobuf:"bytes,7,opt,name=section,proto3" json:"section,omitempty"` // of the runbook: see health.Section; empty: the section of the code
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -523,6 +524,13 @@ func (x *Finding) GetFix() string {
 func (x *Finding) GetCode() string {
 	if x != nil {
 		return x.Code
+	}
+	return ""
+}
+
+func (x *Finding) GetSection() string {
+	if x != nil {
+		return x.Section
 	}
 	return ""
 }
@@ -1588,14 +1596,15 @@ const file_diagnosis_proto_rawDesc = "" +
 	"\x04Site\x12\x1a\n" +
 	"\binstance\x18\x01 \x01(\tR\binstance\x12#\n" +
 	"\rpostgres_port\x18\x02 \x01(\rR\fpostgresPort\x12\x10\n" +
-	"\x03pod\x18\x03 \x01(\tR\x03pod\"\x93\x01\n" +
+	"\x03pod\x18\x03 \x01(\tR\x03pod\"\xad\x01\n" +
 	"\aFinding\x12\x1a\n" +
 	"\bseverity\x18\x01 \x01(\tR\bseverity\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\tR\x06region\x12\x14\n" +
 	"\x05check\x18\x03 \x01(\tR\x05check\x12\x18\n" +
 	"\aproblem\x18\x04 \x01(\tR\aproblem\x12\x10\n" +
 	"\x03fix\x18\x05 \x01(\tR\x03fix\x12\x12\n" +
-	"\x04code\x18\x06 \x01(\tR\x04code\">\n" +
+	"\x04code\x18\x06 \x01(\tR\x04code\x12\x18\n" +
+	"\asection\x18\a \x01(\tR\asection\">\n" +
 	"\x06Offset\x12\x19\n" +
 	"\bahead_ns\x18\x01 \x01(\x12R\aaheadNs\x12\x19\n" +
 	"\berror_ns\x18\x02 \x01(\x03R\aerrorNs\"\x0e\n" +
