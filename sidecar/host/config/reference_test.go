@@ -8,6 +8,7 @@ import (
 	"go/token"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -83,11 +84,24 @@ The minimum:
 
 ` + "```yaml" + `
 ` + minimal + "tls: {ca: /etc/quorate/ca.crt, cert: /etc/quorate/r1.crt, key: /etc/quorate/r1.key}\n```\n")
-	section(&b, comments, "", "Config", reflect.ValueOf(Default()))
+	var tuned strings.Builder
+	section(&b, &tuned, comments, "", "Config", reflect.ValueOf(Default()))
+	b.WriteString("\n## Tuning\n\nFew clusters need other values for these settings.\n\n" + tableHead + tuned.String())
 	return b.String()
 }
 
-func section(b *strings.Builder, comments map[string]string, prefix, typeName string, v reflect.Value) {
+const tableHead = "| setting | default | |\n|---|---|---|\n"
+
+// tuning lists the settings that the page shows under a heading of their own, at its end.
+var tuning = []string{
+	"peer_compression", "postgres.application_name", "consensus.heartbeat_interval", "consensus.election_timeout_min",
+	"consensus.election_round_trips", "consensus.clock_drift_ppm_max", "consensus.window_slots_max", "consensus.window_bytes_max",
+	"log.segment_bytes", "log.keep_bytes", "capture.fragment_bytes_max", "capture.streaming", "replay.batch_bytes_max",
+	"replay.lock_timeout", "snapshot.parallel",
+}
+
+// section describes a struct in b, and the settings for tuning in tuned.
+func section(b, tuned *strings.Builder, comments map[string]string, prefix, typeName string, v reflect.Value) {
 	type nested struct {
 		prefix, typeName string
 		value            reflect.Value
@@ -99,7 +113,7 @@ func section(b *strings.Builder, comments map[string]string, prefix, typeName st
 	} else {
 		fmt.Fprintf(b, "\n## %s\n\n%s\n\n", title, comments[typeName])
 	}
-	b.WriteString("| setting | default | |\n|---|---|---|\n")
+	b.WriteString(tableHead)
 	for i := range v.NumField() {
 		f := v.Type().Field(i)
 		if !f.IsExported() {
@@ -117,11 +131,15 @@ func section(b *strings.Builder, comments map[string]string, prefix, typeName st
 			}
 			below = append(below, nested{key + "[]", f.Type.Elem().Name(), reflect.Zero(f.Type.Elem())})
 		default:
-			fmt.Fprintf(b, "| `%s` | %s | %s |\n", key, defaultText(key, v.Field(i)), comments[typeName+"."+f.Name])
+			table := b
+			if slices.Contains(tuning, key) {
+				table = tuned
+			}
+			fmt.Fprintf(table, "| `%s` | %s | %s |\n", key, defaultText(key, v.Field(i)), comments[typeName+"."+f.Name])
 		}
 	}
 	for _, n := range below {
-		section(b, comments, n.prefix, n.typeName, n.value)
+		section(b, tuned, comments, n.prefix, n.typeName, n.value)
 	}
 }
 
