@@ -7,7 +7,7 @@ const installationChanges = `the installation will:
   - create the schemas quorate, quorate_fence, pg_quorate_builtins and pg_quorate_slots, a publication, a replication slot,
     replication origins, event triggers, and triggers on each table
   - set REPLICA IDENTITY FULL on tables without a primary key
-  - rename inet_client_addr, setval and the 39 built-in functions that write large objects or logical messages, handle
+  - rename inet_client_addr, setval and the built-in functions that write large objects or logical messages, handle
     replication origins or tell of transactions, recovery and WAL positions, such as lo_create to quorate_lo_create,
     and put wrappers under their names
   - redefine pg_stat_activity, so that ordinary roles do not see the sidecar's sessions
