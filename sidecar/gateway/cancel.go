@@ -189,7 +189,7 @@ func (s *session) unwatchClient() {
 func (s *session) owesAnswer() bool { return s.track.Due() || s.flow.Waiting() || s.flow.Unanswered() }
 
 // A request that no server has yet belongs to the gateway, which fails it if the client cancels.
-// See docs/decisions/gateway.md#requests-that-no-server-has-yet.
+// Such a request is never forwarded, because a short write would outrun a forwarded cancel.
 
 const (
 	// pipelinePause is how long a client must be silent before its cancelled pipeline counts as complete.

@@ -186,7 +186,7 @@ func (r *recovery) endForState(survey *state.Survey) (answer []byte, loses bool,
 
 // A session chooses with config.KeepSetting what becomes of it when its leader fails. The servers keep that setting,
 // with all that roles, databases, SET and RESET do to it.
-// See docs/decisions/gateway.md#a-session-chooses-its-fate.
+// See docs/decisions/gateway.md#sessions-outlast-the-leader.
 
 // askForTag removes a client's own values of the settings that ask for a tag, and asks for one if the session may be kept.
 func (g *Gateway) askForTag(o routing.Request) error {

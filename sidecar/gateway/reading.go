@@ -104,7 +104,7 @@ func (m *moment) get() time.Time {
 
 // A request reaches its server only when that region's database is as new as the session's level demands. On
 // listen.postgres the database may be behind in the shards that other regions lead.
-// See docs/decisions/gateway.md#levels-of-reading-for-writers.
+// See docs/decisions/gateway.md#reads.
 
 // reading is how new the data must be that a session sees. session.mu guards the last four fields.
 type reading struct {

@@ -59,7 +59,7 @@ func (s screen) ChoseLevel() bool { return s.session.choseLevel() }
 
 // A request on listen.postgres waits until its server has caught up in the other shards that it reads, unless the session has
 // chosen a level. Package reach says which these are, and what must be refused.
-// See docs/decisions/gateway.md#levels-of-reading-for-writers.
+// See docs/decisions/gateway.md#reads.
 
 // crossing is what a session needs for that. session.mu guards it.
 type crossing struct {

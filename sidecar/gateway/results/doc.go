@@ -1,6 +1,6 @@
 // Package results puts the answer to a request into the log's entry of the transaction that the request has made. If
 // the answer is lost with the leader, the client's gateway finds it there.
-// See docs/decisions/gateway.md#answers-in-the-log.
+// See docs/decisions/gateway.md#sessions-outlast-the-leader.
 //
 // It works in the region of the server, on the connections of sessions with a tag. PostgreSQL keeps an answer in its
 // buffer until after the commit. So a request that may write outside a transaction block gets a Flush before its Sync,

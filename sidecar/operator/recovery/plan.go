@@ -255,7 +255,8 @@ func (p *plan) errNoDatabase(reports []*report) error {
 	return errors.New(strings.Join(append(lines,
 		"To begin a new cluster from the backup store, stop all sidecars, and move their data_dir and logs away. Then restore on the first region's server, which must not have the databases, nor Quorate installed:",
 		fmt.Sprintf("  quorate restore --from %s --cluster-id %s --identity FILE --ca FILE --latest --all-databases --roles --into DSN", p.summary.Store, p.summary.ClusterID),
-		"Then start the sidecars of the new cluster, with empty databases in the other regions. Commits that are not in the store are lost"), "\n"))
+		"Commits that are not in the store are lost, so advance the sequences as in docs/guides/backups.md#a-new-cluster",
+		"Then start the sidecars of the new cluster, with empty databases in the other regions"), "\n"))
 }
 
 func (p *plan) summarize(reports []*report) {

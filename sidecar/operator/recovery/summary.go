@@ -171,7 +171,8 @@ func (s *Summary) Text() string {
 			fmt.Sprintf("WARNING: "+warning+" closed after this recovery", s.Deposed),
 			fmt.Sprintf("  to go on with what is in %s instead, stop any other survivors, add them to --lost, and plan with --without-store", s.Deposed))
 		if s.Store != "" {
-			lines = append(lines, fmt.Sprintf("  to go on with what the store has, also after this recovery: quorate restore --from %s --cluster-id %s --latest --all-databases, as a new cluster", s.Store, s.ClusterID))
+			lines = append(lines, fmt.Sprintf("  to go on with what the store has, also after this recovery: "+
+				"quorate restore --from %s --cluster-id %s --latest --all-databases, as a new cluster (docs/guides/backups.md#a-new-cluster)", s.Store, s.ClusterID))
 		}
 	}
 	encoded, _ := json.Marshal(s) // it has only strings, numbers and times
