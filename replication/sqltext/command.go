@@ -71,5 +71,3 @@ func (ts tokens) command() Command {
 	}
 	return Other
 }
-
-func (t token) isAny(texts ...string) bool { return slices.ContainsFunc(texts, t.is) }

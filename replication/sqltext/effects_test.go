@@ -19,7 +19,8 @@ func TestEffects(t *testing.T) {
 		{text: "SELECT \"pg_catalog\".\"set_config\"('a.' -- it goes on\n 'b', '', false), set_config(E'c\\x2ed', '', false), set_config($x$e.f$x$, '', false)", names: "a.b c.d e.f"},
 		{text: `SELECT '\''; SET a.b = 1; --'`, names: "a.b"}, // without standard_conforming_strings
 		{text: "SELECT current_setting('a.b', true); SHOW c.d; RESET e.f", names: "a.b c.d e.f"},
-		{text: "SELECT set_config($1, $2, false)", unknown: true},
+		{text: "SELECT set_config($1, $2, false)"}, // the Bind message has the name
+		{text: "PREPARE p AS SELECT set_config($1, $2, false)", unknown: true},
 		{text: "SELECT set_config('app.' || x, '', false)", unknown: true},
 		{text: "SELECT set_config($1, f($2, 1), true)"},
 		{text: `SET U&"a\002eb" = 1`, unknown: true},
@@ -58,15 +59,15 @@ func TestEffects(t *testing.T) {
 		{text: "UPDATE games SET seed = 1, note = 'setseed(1); SET seed = 1'"},
 		{text: "SET a." + strings.Repeat("b", 70) + " = 1", names: "a." + strings.Repeat("b", 63)},
 	} {
-		e := Statement(tc.text)
+		e := Analyze(tc.text, false).Effects()
 		if tc.routine {
-			e = Routine("plpgsql", tc.text)
+			e = AnalyzeRoutine("plpgsql", tc.text).Effects()
 		}
 		if !slices.Equal(e.Names, strings.Fields(tc.names)) || e.Lasting != tc.unknown {
 			t.Errorf("%s: %+v, want %q and unknown %v", tc.text, e, tc.names, tc.unknown)
 		}
 	}
-	if !Routine("plpython3u", `plpy.execute("SET " + name)`).Lasting {
+	if !AnalyzeRoutine("plpython3u", `plpy.execute("SET " + name)`).Effects().Lasting {
 		t.Error("a routine of another language is taken to set nothing")
 	}
 }
@@ -86,8 +87,7 @@ func FuzzLex(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		Routine("plpgsql", text)
-		RoutineReferences("plpgsql", text)
+		askAll(text)
 		end := 0
 		for _, one := range lex(text, true) {
 			if one.start < end || one.end <= one.start || one.end > len(text) {

@@ -1,6 +1,7 @@
 package sqltext
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -20,26 +21,11 @@ const (
 
 type token struct {
 	kind       kind
+	escaped    bool  // written as U&: text is not its value
+	span       int32 // of an opening bracket: the distance to the token that closes it, or to the end
 	text       string
 	start, end int
-	escaped    bool // written as U&: text is not its value
 }
-
-// tokens are those of a text. Indexes outside it give the zero token.
-type tokens []token
-
-func (ts tokens) at(i int) token {
-	if i < 0 || i >= len(ts) {
-		return token{}
-	}
-	return ts[i]
-}
-
-func (t token) is(text string) bool {
-	return (t.kind == keyword || t.kind == symbol) && t.text == text
-}
-
-func (t token) identifier() bool { return t.kind == keyword || t.kind == quoted }
 
 func isSpace(c byte) bool { return c == ' ' || c >= '\t' && c <= '\r' }
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }
@@ -48,9 +34,19 @@ func isStart(c byte) bool { return c|0x20 >= 'a' && c|0x20 <= 'z' || c == '_' ||
 // lex splits a text. backslashes says that they escape in ordinary string constants. A quote or
 // comment that is not closed ends with the text.
 func lex(text string, backslashes bool) (ts tokens) {
+	lower, open := Lower(text), make([]int, 0, 16)
 	for t := nextToken(text, 0, backslashes); t.kind != none; t = nextToken(text, t.end, backslashes) {
-		if t.kind == keyword {
-			t.text = Lower(t.text)
+		switch {
+		case t.kind == keyword:
+			t.text = lower[t.start:t.end]
+		case t.is("(") || t.is("["):
+			t.span, open = int32(len(text)), append(open, len(ts))
+		case len(open) > 0 && (t.is(")") || t.is("]")):
+			last := open[len(open)-1]
+			ts[last].span, open = int32(len(ts)-last), open[:len(open)-1]
+		}
+		if len(ts) == cap(ts) { // append would copy a long text's tokens more often
+			ts = slices.Grow(ts, max(16, len(ts)))
 		}
 		ts = append(ts, t)
 	}
@@ -232,17 +228,4 @@ func Prepare(text, name string, backslashes bool) (statement string, ok bool) {
 		}
 	}
 	return statement, found == 1
-}
-
-// statements splits at semicolons. None of the parts is empty.
-func (ts tokens) statements() (all []tokens) {
-	for from, i := 0, 0; i <= len(ts); i++ {
-		if i == len(ts) || ts[i].is(";") {
-			if i > from {
-				all = append(all, ts[from:i])
-			}
-			from = i + 1
-		}
-	}
-	return all
 }

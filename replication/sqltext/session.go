@@ -2,7 +2,6 @@ package sqltext
 
 import (
 	"bytes"
-	"slices"
 	"strings"
 )
 
@@ -72,112 +71,36 @@ func (ts tokens) setsLasting(i int) bool {
 // callsLasting reports whether the token at an index names a built-in function or view by which a session changes.
 func (ts tokens) callsLasting(i int) bool {
 	t := ts[i]
-	return t.identifier() && (t.escaped || lastingWord(t.text) || t.text == "set_config" && !ts.lastArgumentIsTrue(i+1))
+	c, _ := ts.callAt(i)
+	return t.identifier() && (t.escaped || lastingWord(t.text) || t.text == "set_config" && !c.rest.argument(2).isTrue())
 }
 
-// lastArgumentIsTrue takes the index of a call's parenthesis.
-func (ts tokens) lastArgumentIsTrue(open int) bool {
-	for i, depth := open, 0; i < len(ts) && ts[open].is("("); i++ {
-		if ts[i].is("(") {
-			depth++
-		} else if ts[i].is(")") {
-			if depth--; depth == 0 {
-				return ts[i-1].is("true") && ts[i-2].is(",")
-			}
-		}
-	}
-	return false
-}
-
-// RoutineMayChangeSession reports whether the body of a routine may leave something in its session. Languages
-// other than SQL and PL/pgSQL have variables that last as long as the session.
-func RoutineMayChangeSession(language, body string) bool {
-	if language != "sql" && language != "plpgsql" {
-		return true
-	}
-	return Routine(language, body).Lasting || bodyChanges(body, nestingMax, true)
-}
-
-// nestingMax is how deep string constants within string constants are read.
-const nestingMax = 3
-
-// bodyChanges also reads the string constants of a body that runs SQL from text. first says that the text may be
-// the beginning of a command.
-func bodyChanges(body string, depth int, first bool) bool {
-	ts := lex(body, false)
-	dynamic := false
+// changesSession reports whether a piece of a routine's body may leave something in the session, beyond its Effects.
+func (p piece) changesSession() bool {
+	ts := p.tokens
 	for i, t := range ts {
-		dynamic = dynamic || t.runsConstants(ts.at(i+1), true)
-	}
-	for i, t := range ts {
-		before := ts.at(i - 1)
-		begins := i == 0 && first || before.isAny(";", "begin", "atomic", "then", "else", "loop")
-		switch {
-		case t.kind == literal:
-			if dynamic && (depth == 0 || bodyChanges(t.text, depth-1, ts.mayBeginCommand(i))) {
-				return true
-			}
+		before, next := ts.at(i-1), ts.at(i+1)
+		begins := i == 0 && p.begins || before.isAny(";", "begin", "atomic", "then", "else", "loop")
+		switch temporary := t.isAny("temp", "temporary"); {
 		case ts.callsLasting(i),
 			begins && t.is("set") && ts.setsLasting(i),
-			begins && t.isAny("reset", "discard", "prepare", "deallocate", "listen", "unlisten", "load") && !ts.at(i+1).isAny(":", "="),
+			begins && t.isAny("reset", "discard", "prepare", "deallocate", "listen", "unlisten", "load") && !next.isAny(":", "="),
 			t.is("hold") && before.is("with"),
-			t.isAny("temp", "temporary") && (before.isAny("create", "replace", "local", "global") || before.is("into") && ts.at(i+1).identifier() && !ts.at(i+1).is("from")),
-			t.isAny("temp", "temporary") && ts.at(i+1).isAny("table", "view", "sequence"),
-			t.identifier() && t.text == "pg_temp" && (ts.at(i+1).is(".") || before.is("=")),
-			depth < nestingMax && ts.callsComputed(i):
+			temporary && (before.isAny("create", "replace", "local", "global") || before.is("into") && next.identifier() && !next.is("from")),
+			temporary && next.isAny("table", "view", "sequence"),
+			t.identifier() && t.text == "pg_temp" && (next.is(".") || before.is("=")),
+			p.depth > 0 && ts.callsComputed(i):
 			return true
 		}
 	}
-	return false
-}
-
-// runsArgument reports whether a built-in function runs a string as a query.
-func runsArgument(function string) bool {
-	return function == "query_to_xml" || function == "query_to_xml_and_xmlschema" || function == "ts_stat" || function == "ts_rewrite"
-}
-
-// mayBeginCommand reports whether the string constant at an index may be run as the beginning of a command: it
-// follows EXECUTE, is assigned to a variable that does, or is added to a piece that has ended a statement. Where a
-// command begins in any other way, commandIs is false.
-func (ts tokens) mayBeginCommand(i int) bool {
-	j := i - 1
-	for ts.at(j).isAny("(", "format", "concat", "pg_catalog", ".") {
-		j--
-	}
-	switch before := ts.at(j); {
-	case before.is("execute"):
-		return true
-	case before.is("="):
-		return slices.ContainsFunc(ts[max(0, j-3):j], ts.executes) // as in q text :=
-	case !before.isAny("|", ","):
-		return false
-	}
-	for _, t := range slices.Backward(ts[:j]) {
-		if t.kind == literal && strings.TrimSpace(t.text) != "" {
-			last := strings.LastIndexByte(t.text, ';')
-			rest := strings.TrimSpace(t.text[last+1:])
-			return last >= 0 && (rest == "" || rest[0] == '%')
-		}
-	}
-	return false
-}
-
-// executes reports whether EXECUTE runs a variable.
-func (ts tokens) executes(variable token) bool {
-	for i, t := range ts {
-		if next := ts.at(i + 1); t.is("execute") && next.identifier() && variable.identifier() && next.text == variable.text {
-			return true
-		}
-	}
-	return false
+	return p.unreadable
 }
 
 // PreparesChange reports whether a query string has a PREPARE whose statement may change the session.
 func PreparesChange(text string) bool {
 	for _, backslashes := range []bool{false, true} {
 		for _, s := range lex(text, backslashes).statements() {
-			as := slices.IndexFunc(s, func(t token) bool { return t.is("as") })
-			if s[0].is("prepare") && s[as+1:].changesSession() {
+			if s[0].is("prepare") && s[s.index("as")+1:].changesSession() {
 				return true
 			}
 		}

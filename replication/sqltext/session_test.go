@@ -2,7 +2,6 @@ package sqltext
 
 import (
 	"slices"
-	"strings"
 	"testing"
 )
 
@@ -51,44 +50,11 @@ func TestRoutineMayChangeSession(t *testing.T) {
 		"BEGIN DO 'BEGIN RESET ALL; END'; END":                                                 true,
 		"BEGIN PERFORM pg_try_advisory_lock(1); END":                                           true,
 	} {
-		if got := RoutineMayChangeSession("plpgsql", body); got != want {
+		if got := AnalyzeRoutine("plpgsql", body).MayChangeSession(); got != want {
 			t.Errorf("%s: got %v", body, got)
 		}
 	}
-	if !RoutineMayChangeSession("plpython3u", "GD['n'] = 1") {
+	if !AnalyzeRoutine("plpython3u", "GD['n'] = 1").MayChangeSession() {
 		t.Error("a routine in Python leaves its session as it is")
-	}
-}
-
-func TestEachCall(t *testing.T) {
-	long := strings.Repeat("n", 62)
-	for _, c := range []struct {
-		text, routine string
-		want          bool
-	}{
-		{"SELECT Set_Limit /* why */ (1)", "set_limit", true},
-		{`SELECT "Set Limit"(1)`, "Set Limit", true},
-		{`SELECT "Set_Limit"(1)`, "set_limit", false},
-		{"SELECT t . f FROM t", "f", true},
-		{"SELECT f, 'a.f f()', $$f()$$ -- f()", "f", false},
-		{`SELECT '\', f() -- '`, "f", true},
-		{`SELECT '\'', f()`, "f", true},
-		{"INSERT INTO t VALUES ('f()') ON CONFLICT DO NOTHING", "f", false},
-		{"Do $$BEGIN EXECUTE format('SELECT %I()', 'f'); END$$", "f", true},
-		{"SELECT query_to_xml('SELECT f()', true, true, '')", "f", true},
-		{`SELECT U&"\0066"()`, "f", true},
-		{"SELECT " + long + "abc()", long + "a", true},
-		{"SELECT " + long + "é()", long, true},
-		{"SELECT wähle(1)", "wähle", true},
-		{"SELECT wähle(1)", "zähle", false},
-	} {
-		calls := Calls{UTF8: true}
-		if EachCall(c.text, calls.Add); calls.Has(c.routine) != c.want {
-			t.Errorf("%s: the answer for %s is not %v", c.text, c.routine, c.want)
-		}
-	}
-	var latin1 Calls
-	if EachCall("SELECT w\xe4hle(1)", latin1.Add); !latin1.Has("wähle") || latin1.Has("other") {
-		t.Error("a name in another encoding is missed, or stands for names in ASCII too")
 	}
 }

@@ -27,7 +27,7 @@ type Words struct {
 	CallsOwn    bool // DO, or a call of something other than the most common functions of PostgreSQL
 	RunsProgram bool // COPY may run a program
 
-	effects, calls, changesSchema bool // the filters of the analysis
+	effects, calls, schema bool // the filters of the analysis
 }
 
 // wordMax is longer than the words that are looked for.
@@ -57,14 +57,14 @@ func (w *Words) search(text string) {
 			w.effects, w.CallsOwn, do = true, true, true
 		case "u":
 			w.effects = w.effects || strings.HasPrefix(text[end:], "&")
-		case "insert", "update", "delete", "merge", "copy", "truncate", "into":
+		case "insert", "update", "delete", "merge", "copy", "truncate":
 			w.calls = true
+		case "into", "drop", "grant", "revoke", "comment", "security", "refresh", "reindex", "import":
+			w.schema = true
 		case "create":
-			w.changesSchema, w.Creates = true, true
+			w.schema, w.Creates = true, true
 		case "alter":
-			w.changesSchema, w.Alters = true, true
-		case "drop", "grant", "revoke", "comment", "security", "refresh", "reindex", "import":
-			w.changesSchema = true
+			w.schema, w.Alters = true, true
 		case "discard":
 			w.Resets = true
 		case "prepare":
@@ -148,4 +148,14 @@ func Identifiers(text string) (all []string) {
 		}
 	}
 	return all
+}
+
+// isOneOf compares a word in any case.
+func isOneOf(word string, all ...string) bool {
+	for _, one := range all {
+		if len(word) == len(one) && strings.EqualFold(word, one) {
+			return true
+		}
+	}
+	return false
 }

@@ -26,7 +26,7 @@ const (
 )
 
 // Use is a name in a statement. Waits take all uses. A refusal for what the statement does takes the uses that are not Doubtful, and
-// a follower's refusal takes the Planned ones. The relations of PostgreSQL and Quorate are left out.
+// a follower's refusal takes the Planned ones. The schemas of PostgreSQL and Quorate are left out.
 type Use struct {
 	Schema, Name Name // by NameOf; Schema is 0 if the name stands alone
 	How          Action
@@ -34,7 +34,7 @@ type Use struct {
 	Optional     bool // the name may be that of no object
 
 	// Planned says that a query certainly reads or calls the name if the server gets that far. Such a use is Doubtful in a plain
-	// EXPLAIN, and in a piece of assembled SQL.
+	// EXPLAIN, in CREATE TABLE AS, and in a piece of assembled SQL.
 	Planned bool
 	// Dumps says that COPY … TO or the cursor of pg_dump reads the relation.
 	Dumps bool
@@ -89,31 +89,29 @@ type Work struct {
 	Resets        bool // it may undo these
 }
 
-// Works returns those of a client's text, in their order. backslashes says that standard_conforming_strings is off.
-func Works(text string, backslashes bool) (all []Work) {
+// worksOf returns a Work for each statement of a client's text.
+func worksOf(p piece) (all []Work) {
 	atomic := false // within the body of a routine that is being created
-	for _, s := range lex(text, backslashes).statements() {
+	for s := range p.parts() {
 		if atomic {
 			atomic = !s[0].is("end")
 			continue
 		}
 		atomic = s[0].is("create") && s.has("atomic") && s.has("begin") && !s[len(s)-1].is("end")
-		var w Work
+		p.tokens = s
+		w := workOf(p)
 		w.control(s)
-		w.read(s, false, 0)
 		all = append(all, w)
 	}
 	return all
 }
 
-// RoutineWork returns what the whole body of a routine may do.
-func RoutineWork(language, body string) (w Work) {
-	w.readBody(language, body, 0)
+// workOf returns what a piece may do, with the strings that it runs.
+func workOf(p piece) (w Work) {
+	p.walk(func(p piece) bool {
+		return p.certainty == certain || p.certainty == planned && (w.Opaque || p.procedural)
+	}, w.read)
 	return w
-}
-
-func (ts tokens) has(word string) bool {
-	return slices.ContainsFunc(ts, func(t token) bool { return t.is(word) })
 }
 
 // control finds what a client's statement does to its transaction.
@@ -149,60 +147,74 @@ func (ts tokens) isolation() Isolation {
 	return 0
 }
 
-func (w *Work) readBody(language, body string, depth int) {
-	if depth > nestingMax || language != "sql" && language != "plpgsql" {
-		w.Opaque = true
+// read takes a piece. Of a piece that is not certain, only what a follower refuses counts, because the work is opaque then.
+func (w *Work) read(p piece) {
+	if w.Opaque = w.Opaque || p.unreadable || isForeign(p.language); p.certainty < planned {
 		return
 	}
-	ts := lex(body, false)
-	parts := ts.statements()
-	if language == "plpgsql" {
-		parts = ts.clauses()
+	r := workReader{Work: w, piece: p, hidesXmin: p.procedural && p.tokens.has("use_variable")}
+	if p.certainty < certain {
+		r.Work = &Work{}
 	}
-	for _, s := range parts {
-		if len(s) > 0 {
-			w.read(s, language == "plpgsql", depth+1)
+	for s, declares := range p.parts() {
+		if !declares && s[0].isAny("notify", "listen", "unlisten") && !s.at(1).isAny(":", "=", ".", "(", "[", "|") { // otherwise it is a variable
+			w.Notifies, w.Listens = w.Notifies || s[0].is("notify"), w.Listens || !s[0].is("notify")
+		}
+		r.statement(s)
+	}
+	if p.certainty == certain {
+		return
+	}
+	w.Notifies = w.Notifies || r.Notifies
+	for _, u := range r.Uses {
+		// An xmin that a function puts into XML goes back to no server.
+		if u.Doubtful, u.Optional, u.Xmin = true, true, u.Xmin && !p.quotedOnly(); u.Planned {
+			w.Uses = append(w.Uses, u)
 		}
 	}
 }
 
-// read takes a statement, or a clause of PL/pgSQL.
-func (w *Work) read(s tokens, procedural bool, depth int) {
-	var r references
-	r.commands(s, procedural)
-	w.Notifies, w.Listens = w.Notifies || slices.Contains(r, Reference{Kind: Notifies}), w.Listens || slices.Contains(r, Reference{Kind: Listens})
+// workReader adds the statements of a piece to a Work.
+type workReader struct {
+	*Work
+	piece
+	hidesXmin bool // a variable takes precedence over a column of the same name
+}
+
+// statement takes one, or a clause of PL/pgSQL.
+func (w workReader) statement(s tokens) {
 	w.Opaque = w.Opaque || slices.ContainsFunc(s, func(t token) bool { return t.escaped && t.kind == quoted })
 	if s.makesTemporary() {
 		w.SetsPath, w.MakesView = true, w.MakesView || s.has("view")
 	}
-	from := len(w.Uses)
-	doubtful := s[0].is("explain") && !s.has("analyze") && !s.has("analyse")
+	from, defines := len(w.Uses), false
+	explains := s[0].is("explain") && !s.has("analyze") && !s.has("analyse")
 	switch first := s[0]; {
-	case first.isAny("set", "reset", "discard"):
+	case first.isAny("set", "reset", "discard") && w.certainty == certain: // otherwise it may continue an UPDATE
 		w.setting(s)
 		return
-	case first.is("do"):
-		w.block(s, depth)
-		return
-	case first.is("prepare") && depth > 0: // the statement outlasts the routine
+	case first.is("prepare") && !w.ofClient(): // the statement outlasts the routine
 		w.Opaque = true
 	case first.is("prepare"):
 		s = s.afterAs()
 	case first.is("create") && (s[:min(len(s), 4)].has("table") || s.at(1).is("materialized")):
-		s, doubtful = s.afterAs(), true
+		s, defines = s.afterAs(), true
 	case first.is("refresh") && s.at(1).is("materialized"): // the query may read other shards through views and routines
 		w.Opaque = true
 	case first.is("alter") && s.at(1).is("table"):
-		s, doubtful = s.columnValues(), true
-	case procedural && s.has("=") && !first.isAny("create", "alter"): // a variable may have the name of a command
-	case first.isAny("create", "alter", "drop", "grant", "revoke", "comment", "security", "lock", "fetch", "move", "analyze", "vacuum", "reindex", "cluster", "import"):
+		s, defines = s.columnValues(), true
+	case w.inPLpgSQL() && s.has("=") && !first.isAny("create", "alter"): // a variable may have the name of a command
+	case first.isAny("create", "alter", "drop", "grant", "revoke", "comment", "security", "lock", "fetch", "move", "analyze", "vacuum", "reindex",
+		"cluster", "import"):
 		return
 	}
-	w.executed(s, procedural, depth)
+	w.executed(s)
 	w.relations(s)
 	w.calls(s)
-	for i := from; i < len(w.Uses) && doubtful; i++ {
-		w.Uses[i].Doubtful = true
+	for i := from; i < len(w.Uses) && (explains || defines); i++ {
+		u := &w.Uses[i]
+		u.Doubtful, u.Xmin = true, u.Xmin && explains
+		u.Planned = u.Planned && !(s.at(len(s)-2).is("no") && s[len(s)-1].is("data"))
 	}
 }
 
@@ -217,10 +229,8 @@ func (ts tokens) makesTemporary() bool {
 
 // afterAs returns the query of a PREPARE or a CREATE TABLE; nil: it has none.
 func (ts tokens) afterAs() tokens {
-	for i := 0; i < len(ts); i++ {
-		if ts[i].is("(") {
-			i = ts.closing(i)
-		} else if ts[i].is("as") {
+	for i := 0; i < len(ts); i = ts.closing(i) + 1 {
+		if ts[i].is("as") {
 			return ts[i+1:]
 		}
 	}
@@ -229,8 +239,9 @@ func (ts tokens) afterAs() tokens {
 
 // columnValues returns the part of an ALTER TABLE that may compute the values of a column; nil: it has none.
 func (ts tokens) columnValues() tokens {
+	retypes := false
 	for i, t := range ts {
-		if t.is("default") && !ts.at(i-1).is("set") || t.is("using") && ts[:i].has("type") {
+		if retypes = retypes || t.is("type"); t.is("default") && !ts.at(i-1).is("set") || t.is("using") && retypes {
 			return ts[i+1:]
 		}
 	}
@@ -258,59 +269,46 @@ func (w *Work) sets(name string) {
 	}
 }
 
-// block takes a DO.
-func (w *Work) block(s tokens, depth int) {
-	language, body := "plpgsql", ""
-	for i, t := range s {
-		if s.at(i - 1).is("language") {
-			language = Lower(t.text)
-		} else if t.kind == literal {
-			body, w.Opaque = t.text, w.Opaque || t.escaped
-		}
-	}
-	w.readBody(language, body, depth)
-}
-
-// executed finds what EXECUTE runs.
-func (w *Work) executed(s tokens, procedural bool, depth int) {
-	at := slices.IndexFunc(s, func(t token) bool { return t.is("execute") })
-	switch {
+// executed finds what EXECUTE runs. A constant is a piece of its own.
+func (w workReader) executed(s tokens) {
+	switch at := s.index("execute"); {
 	case at < 0 || s.at(at-1).is("."):
-	case procedural:
-		if text, constant := s.executed().constant(); constant {
-			w.readBody("sql", text, depth)
-		} else {
-			w.Opaque = true
-		}
+	case w.inPLpgSQL():
+		_, constant := s.executed().constant()
+		w.Opaque = w.Opaque || !constant
 	case at > 0 && !s[0].is("explain"):
-	case depth > 0:
-		w.Opaque = true
-	default:
+	case w.ofClient():
 		w.Executes = PreparedOf(s.at(at + 1).text)
+	default:
+		w.Opaque = true
 	}
 }
 
 func (w *Work) use(r relation, u Use) {
-	if r.schema == "pg_temp" {
-		r.schema, u.Doubtful = "", true
+	switch {
+	case r.schema == "pg_temp":
+		r.schema, u.Doubtful, u.Planned = "", true, u.How == Runs
+	case r.ofUser() || u.How == Runs && r.schema == "":
+	case r.schema == "" && u.Planned: // a user's table may have a name like those of the catalogs
+		u.Doubtful, u.Optional, u.Xmin = true, true, false
+	default:
+		return
 	}
-	if r.ofUser() || u.How == Runs && r.schema == "" {
-		if u.Name = NameOf(r.name); r.schema != "" {
-			u.Schema = NameOf(r.schema)
-		}
-		w.Uses = append(w.Uses, u)
+	if u.Name = NameOf(r.name); r.schema != "" {
+		u.Schema = NameOf(r.schema)
 	}
+	w.Uses = append(w.Uses, u)
 }
 
-// relations finds those that a statement reads and writes.
-func (w *Work) relations(s tokens) {
+// relations finds the relations that a statement reads and writes.
+func (w workReader) relations(s tokens) {
 	switch first := s.at(0); {
 	case first.is("copy") && s.at(1).identifier():
-		how := Selects
 		if s.has("from") {
-			how = Inserts
+			w.target(s, 1, Inserts)
+		} else {
+			w.target(s, 1, Selects)
 		}
-		w.target(s, 1, how)
 		return
 	case first.is("truncate"):
 		for i := range s {
@@ -320,32 +318,17 @@ func (w *Work) relations(s tokens) {
 		}
 		return
 	}
-	for i, t := range s {
-		switch next := s.at(i + 1); {
-		case t.is("insert") && next.is("into") && s.has("conflict"):
-			w.target(s, i+2, s[i:].writes())
-		case t.is("insert") && next.is("into"):
-			w.target(s, i+2, Inserts)
-		case t.is("merge") && next.is("into"):
-			w.target(s, i+2, s[i:].writes()|Scans)
-		case t.is("delete") && next.is("from"):
-			w.target(s, i+2, Deletes|Scans)
-		case !t.is("update") || next.is("set") || s.at(i-1).isAny("for", "key", "."):
-		case s.has("default"): // which counts as a part of an insert
-			w.target(s, i+1, Inserts|Updates|Scans)
-		default:
-			w.target(s, i+1, Updates|Scans)
-		}
-	}
+	w.targets(s)
 	queries, xminOf := s.queries()
 	for _, q := range queries {
+		q.locks = q.locks || q.within != nil && (q.within.locks || q.within.lockedOf[q.alias])
 		for _, one := range q.relations {
-			how := Selects
-			if q.locksAll() || slices.Contains(q.lockedOf, cmp.Or(one.alias, one.name)) {
-				how |= Locks
+			u := Use{How: Selects, Planned: true, Dumps: s[0].is("declare") && s.at(1).is("_pg_dump_cursor")}
+			if q.locks || q.lockedOf[cmp.Or(one.alias, one.name)] {
+				u.How |= Locks
 			}
-			xmin := q.xmin && !q.otherXmin || xminOf[one.alias] || xminOf[one.name]
-			w.use(one, Use{How: how, Planned: true, Dumps: s.at(1).is("_pg_dump_cursor"), Xmin: xmin})
+			u.Xmin = q.xmin && !q.otherXmin && !w.hidesXmin || xminOf[one.alias] || xminOf[one.name]
+			w.use(one, u)
 		}
 		for _, one := range q.hidden {
 			w.use(one, Use{How: Selects, Doubtful: true, Optional: true})
@@ -353,21 +336,37 @@ func (w *Work) relations(s tokens) {
 	}
 }
 
-// writes returns those that a MERGE or an upsert names.
-func (ts tokens) writes() (all Action) {
-	for word, one := range map[string]Action{"insert": Inserts, "default": Inserts, "update": Updates, "delete": Deletes} {
-		if ts.has(word) {
-			all |= one
+// targets finds the relations of INSERT, UPDATE, DELETE and MERGE. DEFAULT counts as a part of an insert.
+func (w *Work) targets(s tokens) {
+	upserts, defaults := s.has("conflict"), s.has("default")
+	var later Action // the writes that the rest of the statement names, as a MERGE or an upsert does
+	for i, t := range slices.Backward(s) {
+		switch next := s.at(i + 1); {
+		case t.isAny("insert", "default"):
+			if later |= Inserts; t.is("insert") && next.is("into") && upserts {
+				w.target(s, i+2, later)
+			} else if t.is("insert") && next.is("into") {
+				w.target(s, i+2, Inserts)
+			}
+		case t.is("merge") && next.is("into"):
+			w.target(s, i+2, later|Scans)
+		case t.is("delete"):
+			if later |= Deletes; next.is("from") {
+				w.target(s, i+2, Deletes|Scans)
+			}
+		case t.is("update"):
+			how := Updates | Scans
+			if defaults {
+				how |= Inserts
+			}
+			if later |= Updates; !next.is("set") && !s.at(i-1).isAny("for", "key", ".") {
+				w.target(s, i+1, how)
+			}
 		}
 	}
-	return all
 }
 
-func (q *query) locksAll() bool {
-	return q.locks || q.within != nil && (q.within.locksAll() || slices.Contains(q.within.lockedOf, q.alias))
-}
-
-// target takes the relation of a command, whose name begins at an index.
+// target takes the relation of a command, whose name begins at an index. Only COPY selects from its target.
 func (w *Work) target(s tokens, i int, how Action) {
 	for s.at(i).isAny("table", "only", "binary", "(") {
 		i++
@@ -380,37 +379,54 @@ func (w *Work) target(s tokens, i int, how Action) {
 }
 
 // calls finds the routines that a statement calls.
-func (w *Work) calls(s tokens) {
+func (w workReader) calls(s tokens) {
+	hasWith := s.has("with")
 	for i, t := range s {
-		if !t.identifier() || !s.at(i+1).is("(") {
+		c, called := s.callAt(i)
+		if !called {
 			continue
 		}
-		r, first := relation{name: t.text}, i
-		if s.at(i - 1).is(".") {
-			r.schema, first = s.at(i-2).text, i-2
-		}
+		u, before := Use{How: Runs, Planned: true, Doubtful: true, Optional: true}, s.at(c.first-1)
+		w.Notifies = w.Notifies || c.name == "pg_notify"
 		switch {
-		case t.text == "set_config":
-			name, constant := s[i+2:].argument(0).constant()
+		case c.name == "set_config":
+			name, constant := c.rest.argument(0).constant()
 			w.SetsPath = w.SetsPath || !constant
 			w.sets(name)
-		case runsArgument(t.text), strings.Contains(t.text, "_to_xml"), strings.HasPrefix(t.text, "crosstab"), t.text == "connectby":
+			continue
+		case c.name == "table_to_xml" || c.name == "table_to_xml_and_xmlschema":
 			w.Opaque = true
-		case s.at(first-1).isAny("into", "copy", "execute", "tablesample"):
-		case t.isAny("if", "elsif", "elseif", "while", "perform", "assert", "query"): // no keywords of SQL
+			w.namedTable(c.rest.argument(0))
+		case runsArgument(c.name), strings.Contains(c.name, "_to_xml"), strings.HasPrefix(c.name, "crosstab"), c.name == "connectby":
+			w.Opaque = true
+		case before.isAny("into", "copy", "tablesample"), before.is("execute") && !w.inPLpgSQL():
+			continue
+		case before.is("execute"), t.isAny("if", "elsif", "elseif", "while", "perform", "assert", "query"): // no keywords of SQL
 		default:
-			w.use(r, Use{How: Runs, Planned: true, Optional: s.mayBeNoCall(first, i+1)})
+			u.Doubtful, u.Optional = false, s.mayBeNoCall(c.first, i+1, hasWith)
 		}
+		w.use(c.relation, u)
+	}
+}
+
+// namedTable takes an argument of the type regclass, whose table the function reads.
+func (w *Work) namedTable(argument tokens) {
+	if argument.at(0).kind != literal || len(argument) > 1 && (len(argument) != 4 || !argument[3].is("regclass")) {
+		return
+	}
+	if name := lex(argument[0].text, false); name.at(0).identifier() {
+		r, _ := name.relationAt(0)
+		w.use(r, Use{How: Selects, Planned: true, Doubtful: true, Optional: true})
 	}
 }
 
 // mayBeNoCall reports whether the name at an index may be an alias, a type or a WITH query, which can stand before a parenthesis too.
-func (ts tokens) mayBeNoCall(name, open int) bool {
+func (ts tokens) mayBeNoCall(name, open int, hasWith bool) bool {
 	before := ts.at(name - 1)
 	if before.isAny("as", ")", ":", "with", "recursive", "open", "cursor") {
 		return true
 	}
-	if !before.is(",") || !ts.has("with") {
+	if !before.is(",") || !hasWith {
 		return false
 	}
 	end := ts.closing(open)

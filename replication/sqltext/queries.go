@@ -1,0 +1,186 @@
+package sqltext
+
+import "strings"
+
+// relation is an item of a FROM clause.
+type relation struct {
+	schema, name, alias string
+}
+
+func (r relation) ofUser() bool {
+	return !strings.HasPrefix(r.schema, "pg_") && r.schema != "information_schema" && r.schema != "quorate" &&
+		(r.schema != "" || !strings.HasPrefix(r.name, "pg_"))
+}
+
+// relationAt reads the name of a relation and the word that may be its alias. It returns the index of the name's last token.
+func (ts tokens) relationAt(i int) (r relation, last int) {
+	for r.name = ts[i].text; ts.at(i+1).is(".") && ts.at(i+2).identifier(); i += 2 {
+		r.schema, r.name = r.name, ts[i+2].text
+	}
+	r.alias = ts.aliasAfter(i)
+	return r, i
+}
+
+// aliasAfter returns the alias of the item of a FROM clause that ends at an index; empty: it has none.
+func (ts tokens) aliasAfter(i int) string {
+	alias := ts.at(i + 1)
+	if alias.is("as") {
+		alias = ts.at(i + 2)
+	}
+	if alias.identifier() && !alias.isAny("where", "join", "on", "for", "left", "right", "inner", "full", "cross", "natural", "using", "order", "limit",
+		"offset", "fetch", "into", "tablesample") {
+		return alias.text
+	}
+	return ""
+}
+
+// query is one SELECT, without its subqueries.
+type query struct {
+	relations []relation
+	hidden    []relation      // a WITH query of the statement has the same name
+	within    *query          // that has it in its FROM clause, and so may lock its rows
+	alias     string          // its name there
+	locks     bool            // it has FOR UPDATE or a similar clause for all its relations
+	lockedOf  map[string]bool // the names after OF in such a clause
+	xmin      bool            // it uses a column of that name without its table,
+	otherXmin bool            // which may be an alias, a variable or the column of a join
+}
+
+// bracket is where the reader of a statement stands within one pair of them.
+type bracket struct {
+	*query
+	outer    *query // that has the bracket in its FROM clause
+	noFrom   bool   // FROM belongs to a function or to FETCH here
+	inFrom   bool
+	expects  bool // a relation
+	joins    bool // USING begins the FROM clause of a DELETE or a MERGE
+	names    bool // its words name results, as in the list after an alias
+	combined bool // it has a UNION or the like, whose ORDER BY names results
+}
+
+// queries returns the queries of a statement, each after the one that it is within, and the names that stand before .xmin in it.
+func (ts tokens) queries() (all []*query, xminOf map[string]bool) {
+	all, xminOf = []*query{{}}, map[string]bool{}
+	stack, common := []bracket{{query: all[0]}}, map[string]int{}
+	recursive, closed, assigned := false, 0, 0 // the indexes at which the last run of closing brackets, and the last list after INTO, end
+	for i := 0; i < len(ts); i++ {
+		t, before, b := ts[i], ts.at(i-1), &stack[len(stack)-1]
+		expected := b.expects
+		b.expects, recursive = false, recursive || t.is("recursive")
+		ts.noteCommon(i, common, recursive)
+		if t.is("into") && i >= assigned {
+			for assigned = i + 1; ts.at(assigned).is("strict") || ts.at(assigned).isAny(",", ".") || ts.at(assigned+1).isAny(",", "."); assigned++ {
+			}
+		}
+		switch {
+		case t.isAny("(", "["):
+			stack = append(stack, bracket{query: b.query, noFrom: before.isAny("extract", "substring", "trim", "overlay"), inFrom: expected, expects: expected,
+				names: b.inFrom && !expected && before.identifier() && !ts.at(i-2).isAny(",", ".", "from", "lateral")})
+			if expected || i == 0 {
+				stack[len(stack)-1].outer = b.query
+			}
+		case t.isAny(")", "]"):
+			for closed = max(closed, i); ts.at(closed + 1).is(")"); closed++ {
+			}
+			if b.query.within != nil && b.query.within == b.outer {
+				b.alias = ts.aliasAfter(closed)
+			}
+			stack = stack[:max(1, len(stack)-1)]
+		case t.identifier() && t.text == "xmin" && !expected:
+			ts.noteXmin(i, b.query, xminOf, b.names || assigned > 0 && i <= assigned)
+		case before.isAny(".", "as") && !t.isAny("select", "table"): // any keyword can be a name there
+		case t.isAny("select", "perform", "values", "with", "table"):
+			*b = bracket{query: &query{within: b.outer}, outer: b.outer, expects: t.is("table"), combined: b.combined,
+				inFrom: t.is("with") && b.inFrom && !expected} // as in WITH ORDINALITY
+			all = append(all, b.query)
+		case t.is("from") && !b.noFrom && !before.isAny("distinct", "delete"), t.is("join"), t.is(",") && b.inFrom:
+			b.inFrom, b.expects, b.otherXmin = true, true, b.otherXmin || t.is("join")
+		case t.is("delete") && ts.at(i+1).is("from"), t.is("merge") && ts.at(i+1).is("into"):
+			b.joins = true
+		case t.is("using") && b.joins:
+			b.inFrom, b.expects, b.joins = true, true, false
+		case t.is("for") && ts.at(i+1).isAny("update", "share", "no", "key"):
+			b.inFrom = false
+			ts.noteLock(i, b.query)
+		case t.isAny("union", "intersect", "except"):
+			b.combined = true
+		case t.is("set") && before.is("update"),
+			t.isAny("where", "group", "having", "window", "order", "limit", "offset", "fetch", "move", "for", "into", "loop", "returning"):
+			b.inFrom, b.noFrom, b.names = false, b.noFrom || t.isAny("fetch", "move"), b.combined && t.is("order")
+		case expected && t.isAny("only", "lateral"):
+			b.expects = true
+		case expected && t.identifier():
+			var one relation
+			one, i = ts.relationAt(i)
+			switch from, named := common[one.name]; {
+			case ts.at(i + 1).is("("):
+			case !named || i < from || one.schema != "":
+				b.relations = append(b.relations, one)
+			default:
+				b.hidden = append(b.hidden, one)
+			}
+		}
+	}
+	return all, xminOf
+}
+
+// noteLock takes the locking clause that begins at an index.
+func (ts tokens) noteLock(i int, q *query) {
+	for i++; ts.at(i).isAny("update", "share", "no", "key"); i++ {
+	}
+	q.locks = q.locks || !ts.at(i).is("of")
+	for ; ts.at(i).isAny("of", ","); i += 2 {
+		q.lockedOf = with(q.lockedOf, ts.at(i+1).text)
+	}
+}
+
+// noteCommon notes the name of a WITH query that stands at an index, with the index from which it hides a relation.
+func (ts tokens) noteCommon(i int, common map[string]int, recursive bool) {
+	if !ts[i].identifier() || !ts.at(i-1).isAny("with", "recursive", ",") {
+		return
+	}
+	j := i + 1
+	if ts.at(j).is("(") {
+		j = ts.closing(j) + 1
+	}
+	if !ts.at(j).is("as") {
+		return
+	}
+	for j++; ts.at(j).isAny("not", "materialized"); j++ {
+	}
+	if _, known := common[ts[i].text]; known || !ts.at(j).is("(") {
+		return
+	}
+	if common[ts[i].text] = ts.closing(j); recursive {
+		common[ts[i].text] = 0
+	}
+}
+
+// noteXmin takes the word xmin at an index. defined says that it stands in a list of names for results or variables.
+// The age and the commit time of a row are meant for the server that is asked.
+func (ts tokens) noteXmin(i int, q *query, xminOf map[string]bool, defined bool) {
+	first, next := i, ts.at(i+1)
+	if next.isAny("(", ".") {
+		return
+	}
+	for ts.at(first - 1).is(".") {
+		first -= 2
+	}
+	switch before := ts.at(first - 1); {
+	case before.is("(") && ts.at(first-2).isAny("age", "pg_xact_commit_timestamp", "pg_xact_commit_timestamp_origin"):
+	case first < i:
+		xminOf[ts.at(i-2).text] = true
+	case next.is("=") && (i == 0 || ts.at(i+2).is(">")), next.is(":") && ts.at(i+2).is("="): // a named argument, or an assignment
+	case defined || !before.precedesValue():
+		q.otherXmin = q.otherXmin || !q.xmin
+	default:
+		q.xmin = true
+	}
+}
+
+// precedesValue reports whether an expression may begin after a token. After any other token a name is an alias.
+func (t token) precedesValue() bool {
+	return t.kind == none || t.kind == symbol && !t.isAny(")", "]") && !isDigit(t.text[0]) ||
+		t.isAny("select", "perform", "return", "returning", "all", "distinct", "where", "having", "on", "by", "and", "or", "not", "case", "when", "then",
+			"else", "between", "symmetric", "like", "ilike", "in", "from", "variadic", "value")
+}
