@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"quorate/replication/entry"
+	"quorate/sidecar/gateway/graph"
 	"quorate/sidecar/gateway/localserver"
 	"quorate/sidecar/gateway/notify"
-	"quorate/sidecar/gateway/reach"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/state"
 	"quorate/sidecar/postgres/pgwire"
@@ -32,7 +32,7 @@ type database struct {
 
 	routines       atomic.Pointer[state.Survey] // in this region's server; nil: there is none, or it was not asked yet
 	schema         surveyedSchema
-	borrowed       atomic.Pointer[reach.Map] // in a region without a database; see borrowMaps
+	borrowed       atomic.Pointer[graph.Graph] // in a region without a database; see borrowGraphs
 	listenRoutines listenRoutines
 	served         localserver.Routines // for the sessions that this region's server runs
 	notifications  *notify.Hub
@@ -138,7 +138,7 @@ func (g *Gateway) followDatabase(ctx context.Context, d *database) {
 	case g.cfg.Database != nil && (serves || d == g.first && g.awaitBorrower(ctx)):
 		g.watchRoutines(ctx, d)
 	case g.cfg.Database == nil && serves && d == g.first:
-		g.borrowMaps(ctx)
+		g.borrowGraphs(ctx)
 	}
 	d.noteSurveyed()
 }

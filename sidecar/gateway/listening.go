@@ -122,7 +122,7 @@ func (l *listening) turn() bool {
 	var err error
 	if doubts.Routines {
 		var found *state.Survey
-		if found, err = state.SurveyRoutines(func(statement string) ([][]string, error) { return server.rows(statement, nil) }); err == nil {
+		if found, err = new(state.Watch).Survey(func(statement string) ([][]string, error) { return server.rows(statement, nil) }); err == nil {
 			l.gateway.learnListeners(s.database, found.Listeners(), false)
 		}
 	}

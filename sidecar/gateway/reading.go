@@ -112,7 +112,7 @@ type reading struct {
 	ctx     context.Context
 	chosen  bool // the session has begun with a level of its client, its role or its database
 
-	crossing *crossing // nil: the session is on listen.postgres_read, or its database cannot have shards
+	crossing *crossing // nil: nothing is refused by its text, and its database cannot have shards
 
 	level  level
 	waited bool               // the session has had another level than local
@@ -139,15 +139,19 @@ func (g *Gateway) beginReading(s *session) error {
 	parameters := maps.Clone(s.request.Parameters)
 	chosen := cmp.Or(parameters[routing.ReadSetting], localserver.LevelIn(s.backend.Greeting))
 	parameters[routing.ReadSetting] = cmp.Or(chosen, routing.LocalLevel)
-	if !s.request.Writes && s.replicated && !g.apart(s) {
+	screened := !s.request.Writes && s.replicated && !g.apart(s)
+	if screened {
+		s.track.UseGuard(s.guard)
 		s.track.UseScreen(screen{gateway: g, session: s})
 		g.awaitSurvey(s.ctx, s.database)
 	}
 	level, err := g.levelOf(parameters)
 	s.request.Parameters, s.reading = parameters, &reading{gateway: g, ctx: s.ctx, chosen: chosen != "", level: level, waited: level.since != nil}
 	if s.request.Writes && s.database == g.first {
-		s.reading.crossing = &crossing{}
 		s.track.UseGuard(s.guard)
+	}
+	if screened || s.request.Writes && s.database == g.first {
+		s.reading.crossing = &crossing{}
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/graph"
 	"quorate/sidecar/gateway/reach"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
@@ -35,7 +36,7 @@ func (s screen) hazards() standby.Hazards {
 func (s screen) OnlyWords() bool { return s.hazards().None() }
 
 // Judge implements tracker.Screen.
-func (s screen) Judge(references []sqltext.Reference) []byte { return s.hazards().Judge(references, s) }
+func (s screen) Judge(works []sqltext.Work) []byte { return s.hazards().Judge(works, s) }
 
 // Leads implements standby.Session. While no leader is known, the last one counts.
 func (s screen) Leads(schema string) bool {
@@ -57,33 +58,49 @@ func (s screen) LeadsShards() (some, all bool) {
 // ChoseLevel implements standby.Session.
 func (s screen) ChoseLevel() bool { return s.session.choseLevel() }
 
+// Paths implements standby.Session.
+func (s screen) Paths(works []sqltext.Work) []*graph.Path {
+	if world, placement := s.session.world(); placement != nil {
+		return s.session.reading.crossing.statements.Paths(world, works)
+	}
+	return nil
+}
+
 // A request on listen.postgres waits until its server has caught up in the other shards that it reads, unless the session has
-// chosen a level. Package reach says which these are, and what must be refused.
+// chosen a level. Package reach says which these are, and what must be refused. That needs the session's search path.
+// A session on listen.postgres_read gets its path in the same way, but only while a name that a follower may refuse is ambiguous.
 // See docs/decisions/gateway.md#reads.
 
 // crossing is what a session needs for that. session.mu guards it.
 type crossing struct {
-	statements *reach.Session // nil: there is no shard beside main
-	midway     bool           // the client has sent something while there was none
+	statements *reach.Session // nil: nothing depends on the search path
+	midway     bool           // the client has sent something while that was nil
 	reached    bool           // a request that the server has not answered reads other shards
 }
 
-// world returns what the reach of the session's statements depends on now. The placement is nil without shards.
-// The caller holds mu.
-func (s *session) world() (reach.World, *routing.Placement) {
-	c := s.reading.crossing
-	if c == nil {
-		return reach.World{}, nil
+// world returns what the reach of the session's statements depends on now. The placement is nil if nothing depends on the
+// search path. The caller holds mu.
+func (s *session) world() (world reach.World, placement *routing.Placement) {
+	c, g := s.reading.crossing, s.reading.gateway
+	switch {
+	case c == nil:
+		return world, nil
+	case s.request.Writes:
+		if now := g.leaders.Placement(); now.Sharded {
+			world, placement = reach.World{Graph: s.database.newestGraph(), LogOf: now.LogOf, Own: now.LogAt(s.place), Waits: !s.choseLevel()}, now
+		}
+	default:
+		if survey := s.database.routines.Load(); survey != nil && len(survey.Hazards().Ambiguous()) > 0 && !g.leaders.LeadsAll(g.cfg.Region.Region) {
+			oneLog := func(string) string { return "" } // a reader waits for no shard
+			world, placement = reach.World{Graph: survey.Graph(), LogOf: oneLog, Ambiguous: survey.Hazards().Ambiguous()}, g.leaders.Placement()
+		}
 	}
-	placement := s.reading.gateway.leaders.Placement()
-	if !placement.Sharded {
+	if placement == nil {
 		c.statements = nil
-		return reach.World{}, nil
-	}
-	if c.statements == nil {
+	} else if c.statements == nil {
 		c.statements = reach.NewSession(s.track, c.midway)
 	}
-	return reach.World{Map: s.database.reachOf(), LogOf: placement.LogOf, Own: placement.LogAt(s.place), Waits: !s.choseLevel()}, placement
+	return world, placement
 }
 
 // guard is the session's tracker.Guard.
@@ -107,7 +124,10 @@ func (s *session) plan(p []byte) (reach.Plan, *routing.Placement) {
 		c.statements.Settle(s.track.Status())
 		c.reached = false
 	}
-	if !placement.Apart {
+	switch {
+	case !s.request.Writes:
+		return reach.Plan{Asks: c.statements.Plan(world, s.track.Ahead(p)).Asks}, placement
+	case !placement.Apart:
 		return reach.Plan{}, nil
 	}
 	return c.statements.Plan(world, s.track.Ahead(p)), placement
@@ -126,7 +146,7 @@ func (s *session) cross(p []byte) (fresh, waited bool) {
 		if plan.All || plan.Names && blind {
 			part = share{}
 		}
-		needed := !caughtUp && (len(plan.Logs) > 0 || part.whole()) && !s.choseLevel()
+		needed := s.request.Writes && !caughtUp && (len(plan.Logs) > 0 || part.whole()) && !s.choseLevel()
 		switch {
 		case plan.Names && !surveyed && r.gateway.surveyIsBehind(s.database):
 			surveyed, waited = true, true

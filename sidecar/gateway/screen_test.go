@@ -35,7 +35,7 @@ func TestFollowerRefusesWhatItLacks(t *testing.T) {
 	for _, part := range []struct {
 		name string
 		run  func()
-	}{{"generated", s.generated}, {"statements", s.statements}, {"protocol", s.protocol}, {"chosen", s.chosen}, {"shards", s.shards}} {
+	}{{"generated", s.generated}, {"statements", s.statements}, {"namesakes", s.namesakes}, {"protocol", s.protocol}, {"chosen", s.chosen}, {"shards", s.shards}} {
 		t.Run(part.name, func(t *testing.T) { s.t = t; part.run() })
 	}
 }
@@ -172,6 +172,36 @@ func (s *screenScene) statements() {
 	}
 	s.define("ALTER TABLE turned SET LOGGED", "CREATE TABLE eu.hot ()")
 	s.expect(client, "", "EXECUTE early", "SET search_path = eu", "TABLE hot")
+}
+
+// namesakes has names that stand for an unlogged table under one search path, and for a logged one under another.
+func (s *screenScene) namesakes() {
+	const refused = refusal.CodeNotSupported
+	s.define("CREATE FUNCTION by_caller() RETURNS text LANGUAGE sql AS 'SELECT v FROM orders'",
+		"CREATE FUNCTION by_own() RETURNS text LANGUAGE sql SET search_path = eu AS 'SELECT v FROM orders'",
+		"CREATE FUNCTION twin() RETURNS text RETURN 1", "CREATE FUNCTION eu.twin() RETURNS text RETURN (SELECT v FROM eu.orders)",
+		"CREATE VIEW shapes AS SELECT 1 AS xmin", "CREATE TABLE eu.shapes ()", "CREATE VIEW areas AS SELECT 1 AS area", "CREATE UNLOGGED TABLE eu.domains ()")
+	client := s.reader("r2", "")
+	client.send(&pgproto3.Parse{Name: "named", Query: "TABLE orders"}, &pgproto3.Sync{})
+	client.answer()
+	for _, step := range []struct{ sql, want string }{
+		{"SELECT 1", ""}, {"SET search_path = eu, public", refused}, {"BEGIN; SET LOCAL search_path = public, eu", ""}, {"COMMIT", refused},
+		{"RESET ALL", ""}, {"SELECT set_config('search_path', 'eu, public', false)", refused},
+	} {
+		s.expect(client, "", step.sql)
+		if step.want == "" {
+			s.expect(client, "", "SELECT xmin FROM shapes, areas")
+		}
+		s.expect(client, step.want, "TABLE orders", "SELECT by_caller()", "SELECT twin()", "SELECT xmin FROM shapes", "EXECUTE named")
+		client.send(&pgproto3.Bind{PreparedStatement: "named"}, &pgproto3.Execute{}, &pgproto3.Sync{})
+		if got, _ := client.answer(); codeIn(got) != step.want {
+			s.t.Errorf("after %s a Bind gets %q, want the code %q", step.sql, got, step.want)
+		}
+	}
+	s.expect(client, refused, "TABLE domains", "TABLE orders; RESET search_path")
+	s.expect(client, "", "SELECT public.twin()", "SET search_path = information_schema, public, eu; TABLE orders", "TABLE domains")
+	s.expect(client, refused, "SELECT by_own()")
+	s.expect(s.reader("r2", "search_path=eu"), refused, "TABLE orders")
 }
 
 // protocol checks that a refusal is an error like the server's own.

@@ -1,8 +1,8 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"quorate/replication/pgsession"
-	"quorate/sidecar/gateway/reach"
+	"quorate/sidecar/gateway/graph"
 	"quorate/sidecar/gateway/reach/reachpb"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/state"
@@ -22,52 +22,18 @@ import (
 	"quorate/tick"
 )
 
-// routinesEvery is how often this region's database is asked whether a routine has changed, while its catalogs change.
+// routinesEvery is how often this region's database is asked what has changed, while its catalogs change.
 const routinesEvery = time.Second
-
-// routineSearch surveys the routines of a database again only when one has changed.
-type routineSearch struct {
-	sharded bool // the survey is to find what statements reach
-	digest  [][]string
-	found   *state.Survey
-}
-
-func (s *routineSearch) find(ask state.Asker) (*state.Survey, error) {
-	question, survey := state.RoutinesDigest, state.SurveyRoutines
-	if s.sharded {
-		question, survey = state.ReachDigest, state.SurveyReach
-	}
-	digest, err := ask(question) // first, so that a change during the survey leads to another
-	if err != nil {
-		return nil, err
-	}
-	if !slices.EqualFunc(digest, s.digest, slices.Equal) {
-		found, err := survey(ask)
-		if err != nil {
-			return nil, err
-		}
-		// A table can get its former name back, and with it the former digest. So a survey that a change has
-		// crossed is kept under none.
-		after, err := ask(question)
-		if err != nil {
-			return nil, err
-		}
-		if s.digest, s.found = digest, found; !slices.EqualFunc(digest, after, slices.Equal) {
-			s.digest = nil
-		}
-	}
-	return s.found, nil
-}
 
 // watchRoutines follows the routines of a database in this region's server, until ctx ends.
 func (g *Gateway) watchRoutines(ctx context.Context, d *database) {
 	defer d.served.Indifferent.Store(false)
 	session := pgsession.OnDemand{Connect: func(ctx context.Context) (*pgx.Conn, error) { return g.local.Connect(ctx, d.id, purpose.Notifications) }}
 	defer session.Close()
-	var search routineSearch
+	var watch *state.Watch // nil: the last attempt has failed, or there was none
 	changes := routineChanges{catalogs: g.cfg.Database.Catalogs.DueWithin(activity.ScanSkippedMax), writes: g.cfg.Database.GaugeOf(d.id).DueWithin(activity.RestMax)}
 	for period, awaited := routinesEvery, d.id != 0; ; awaited = false {
-		if !awaited && d.awaitTick(ctx, period) && search.found != nil && !changes.due() {
+		if !awaited && d.awaitTick(ctx, period) && watch != nil && !changes.due() {
 			if d.id != 0 {
 				session.CloseIfUnused(pgsession.RestAfter)
 			}
@@ -78,9 +44,10 @@ func (g *Gateway) watchRoutines(ctx context.Context, d *database) {
 		var err error
 		schema := g.schemaChanges()
 		if g.leaders.Joined() != nil && ctx.Err() == nil {
-			if err = g.surveyRoutines(ctx, d, &session, &search); err != nil {
+			watch = cmp.Or(watch, &state.Watch{})
+			if err = g.surveyRoutines(ctx, d, &session, watch); err != nil {
 				session.Close()
-				search = routineSearch{}
+				watch = nil
 			}
 		}
 		d.schema.failed.Store(err != nil)
@@ -107,15 +74,14 @@ func (c *routineChanges) due() bool {
 	return c.written
 }
 
-func (g *Gateway) surveyRoutines(ctx context.Context, d *database, session *pgsession.OnDemand, search *routineSearch) error {
+func (g *Gateway) surveyRoutines(ctx context.Context, d *database, session *pgsession.OnDemand, watch *state.Watch) error {
 	conn, err := session.Conn(ctx)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, askWithin)
 	defer cancel()
-	search.sharded = d == g.first && g.leaders.Placement().Sharded
-	found, err := search.find(state.AskerOf(ctx, conn))
+	found, err := watch.Survey(state.AskerOf(ctx, conn))
 	if err != nil {
 		return err
 	}
@@ -155,7 +121,7 @@ func (g *Gateway) learnChangers(d *database, now *state.Survey) {
 // FollowSchema gives the gateway a count that rises before this region shows a schema change.
 func (g *Gateway) FollowSchema(changes func() uint64) { g.countSchemaChanges.Store(&changes) }
 
-// schemaChanges also counts the first shard, beside which a survey reads more.
+// schemaChanges also counts the first shard, so that the first requests beside shards have a new survey.
 func (g *Gateway) schemaChanges() uint64 {
 	changes := g.leaders.Placement().Begun
 	if count := g.countSchemaChanges.Load(); count != nil {
@@ -250,19 +216,19 @@ func (g *Gateway) resurvey(ctx context.Context, d *database, within time.Duratio
 	return false
 }
 
-// A region without a database cannot survey it. Beside shards it borrows the map of main's leader, where the schema changes first.
+// A region without a database cannot survey it. Beside shards it borrows the graph of main's leader, where the schema changes first.
 
 const (
-	// borrowedBytesMax bounds the rows of a map.
+	// borrowedBytesMax bounds the rows of a graph.
 	borrowedBytesMax = 256 << 20
-	// borrowedFor is how long a map counts while main has a leader that does not confirm it.
+	// borrowedFor is how long a graph counts while main has a leader that does not confirm it.
 	borrowedFor = 30 * time.Second
 )
 
-// reachOf returns the newest map of a database; nil: there is none.
-func (d *database) reachOf() *reach.Map {
+// newestGraph returns the graph of a database; nil: there is none.
+func (d *database) newestGraph() *graph.Graph {
 	if survey := d.routines.Load(); survey != nil && !d.schema.failed.Load() {
-		return survey.Reach()
+		return survey.Graph()
 	}
 	return d.borrowed.Load()
 }
@@ -277,7 +243,7 @@ type lender struct {
 func (l lender) Get(ctx context.Context, r *reachpb.GetRequest) (*reachpb.Map, error) {
 	g := l.gateway
 	current := g.resurvey(ctx, g.first, surveyedWithin)
-	found := g.first.reachOf()
+	found := g.first.newestGraph()
 	if !current || found == nil {
 		return nil, status.Error(codes.Unavailable, "the database is not surveyed yet")
 	}
@@ -287,7 +253,7 @@ func (l lender) Get(ctx context.Context, r *reachpb.GetRequest) (*reachpb.Map, e
 	return &reachpb.Map{Digest: found.Digest(), Fields: found.Fields()}, nil
 }
 
-// awaitBorrower reports whether another region has asked for a map before ctx has ended. Until then a region without ports needs no survey.
+// awaitBorrower reports whether another region has asked for a graph before ctx has ended. Until then a region without ports needs no survey.
 func (g *Gateway) awaitBorrower(ctx context.Context) bool {
 	select {
 	case <-g.first.schema.requests():
@@ -297,8 +263,8 @@ func (g *Gateway) awaitBorrower(ctx context.Context) bool {
 	}
 }
 
-// borrowMaps keeps the borrowed map up to date, until ctx ends.
-func (g *Gateway) borrowMaps(ctx context.Context) {
+// borrowGraphs keeps the borrowed graph up to date, until ctx ends.
+func (g *Gateway) borrowGraphs(ctx context.Context) {
 	for confirmed := time.Now(); ctx.Err() == nil; {
 		leader, known, moved := g.leaders.Get(routing.MainShard)
 		placement := g.leaders.Placement()
@@ -307,7 +273,7 @@ func (g *Gateway) borrowMaps(ctx context.Context) {
 		case !placement.Sharded:
 			g.first.borrowed.Store(nil)
 			again = nil
-		case !known, g.borrowMap(ctx, leader) == nil:
+		case !known, g.borrowGraph(ctx, leader) == nil:
 			confirmed = time.Now()
 		case time.Since(confirmed) > borrowedFor:
 			g.first.borrowed.Store(nil)
@@ -321,7 +287,7 @@ func (g *Gateway) borrowMaps(ctx context.Context) {
 	}
 }
 
-func (g *Gateway) borrowMap(ctx context.Context, leader routing.Leadership) error {
+func (g *Gateway) borrowGraph(ctx context.Context, leader routing.Leadership) error {
 	conn, err := g.cfg.Peers.Conn(leader.Region)
 	if err != nil {
 		return err
@@ -335,7 +301,7 @@ func (g *Gateway) borrowMap(ctx context.Context, leader routing.Leadership) erro
 	}
 	lent, err := reachpb.NewMapsClient(conn).Get(ctx, request, grpc.MaxCallRecvMsgSize(borrowedBytesMax))
 	if err == nil && lent.Digest != request.Known {
-		g.first.borrowed.Store(reach.MapOf(lent.Fields))
+		g.first.borrowed.Store(graph.Of(lent.Fields, lent.Digest))
 	}
 	return err
 }

@@ -140,8 +140,8 @@ var mutantsOfDifferences = []mutant{
 	{
 		name:   "domains are not surveyed",
 		breaks: "a session moves without a setting that the default of a domain has made",
-		edits: []edit{{"sidecar/gateway/state/survey.go", "\ts, e := &f.survey, sqltext.Statement(text)\n",
-			"\tif ON && strings.HasPrefix(what, \"default of domain \") {\n\t\treturn\n\t}\n\ts, e := &f.survey, sqltext.Statement(text)\n"}},
+		edits: []edit{{"sidecar/gateway/graph/rows.go", "\te := sqltext.Analyze(text, false).Effects()\n",
+			"\tif ON && strings.HasPrefix(o.Name, \"default of domain \") {\n\t\treturn\n\t}\n\te := sqltext.Analyze(text, false).Effects()\n"}},
 		tests: []string{"sidecar/gateway TestGateway/moves_whole"},
 	},
 	{

@@ -161,13 +161,13 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "a view hides an unlogged table",
 		breaks: "a follower shows an unlogged table as empty through a view",
-		edits:  []edit{{"sidecar/gateway/standby/hazards.go", `case kind != "uses":`, `case ON || kind != "uses":`}},
+		edits:  []edit{{"sidecar/gateway/standby/judge.go", "if e.Kind == graph.Uses {", "if !ON && e.Kind == graph.Uses {"}},
 		tests:  []string{"sidecar/gateway TestFollowerRefusesWhatItLacks/generated"},
 	},
 	{
 		name:   "a routine reads by its caller's path",
 		breaks: "a session misses commits of another shard that a routine with its own search_path reads",
-		edits:  []edit{{"sidecar/gateway/reach/walk.go", "\tif o.ownPath {", "\tif !ON && o.ownPath {"}},
+		edits:  []edit{{"sidecar/gateway/reach/walk.go", "\tif o.OwnPath {", "\tif !ON && o.OwnPath {"}},
 		tests:  []string{"sidecar/gateway TestRequestsThatCrossShards/generated"},
 	},
 	{
@@ -191,7 +191,7 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "a write reaches only its own table",
 		breaks: "a session goes on although its write has fired a trigger of another table",
-		edits:  []edit{{"sidecar/gateway/state/callers.go", "\t\t\tadd(g.dependents[oid], reaches[oid])\n", "\t\t\tif !ON {\n\t\t\t\tadd(g.dependents[oid], reaches[oid])\n\t\t\t}\n"}},
+		edits:  []edit{{"sidecar/gateway/state/survey.go", "\treturn kind == graph.Child ||", "\tif ON {\n\t\treturn false\n\t}\n\treturn kind == graph.Child ||"}},
 		tests:  []string{"sidecar/gateway TestTriggersCountForTheirWriters"},
 	},
 	{

@@ -2,13 +2,13 @@
 // shards but its own, so the gateway holds such a request until the server has caught up in them. A row lock or a SERIALIZABLE read
 // in another shard would hold only in this server, so the gateway refuses it.
 //
-// PostgreSQL takes a statement's snapshot before anything could tell which tables it reads. So the text decides, with a Map of the
-// views, routines, triggers, policies and partitions that a survey has found. A Session follows what else matters: the prepared
-// statements, the search path and the isolation level.
+// PostgreSQL takes a statement's snapshot before anything could tell which tables it reads. So the text decides, with the views,
+// routines, triggers, policies and partitions of package graph. A Session follows what else matters: the prepared statements, the
+// search path and the isolation level. Sessions in a follower use one too, for the path alone.
 //
 // What is always true:
 //
-//   - In doubt, a request waits. A name that the Map lacks, and SQL that the text does not show, may reach every shard. A name
+//   - In doubt, a request waits. A name that the graph lacks, and SQL that the text does not show, may reach every shard. A name
 //     without its schema stands for all its namesakes until the server has told the search path.
 //   - A server that has a part of a request cannot tell the search path. So a request that arrives in pieces has it asked for
 //     before the first one, unless the question could take a snapshot too early.

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/graph"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/postgres/pgwire"
@@ -45,8 +46,8 @@ type Client interface {
 type Session struct {
 	client   Client
 	standing standing
-	path     *path // as the server has last told it,
-	pathOf   *Map  // when this was the newest
+	path     *graph.Path  // as the server has last told it,
+	pathOf   *graph.Graph // when this was the newest
 
 	prepared map[sqltext.Name][]sqltext.Work
 	texts    map[uint64][]sqltext.Work
@@ -74,7 +75,7 @@ type Plan struct {
 	Repeatable bool
 	// Asks says that the answer to Question may change the plan, and that the question takes no snapshot too early.
 	Asks bool
-	// Names says that the plan depends on the Map.
+	// Names says that the plan depends on the graph.
 	Names bool
 }
 
@@ -137,7 +138,7 @@ func (s *Session) Plan(world World, messages iter.Seq[tracker.Message]) Plan {
 
 // knows reports whether the answer to Question would tell nothing new.
 func (s *Session) knows(world World) bool {
-	return s.standing.path.known && s.pathOf == world.Map && (s.standing.usual.known || s.standing.block)
+	return s.standing.path.known && s.pathOf == world.Graph && (s.standing.usual.known || s.standing.block)
 }
 
 // Sent takes a message that the server gets. It returns the ErrorResponse that the client gets instead of its result; nil: none.
@@ -146,21 +147,21 @@ func (s *Session) Sent(world World, m tracker.Message) []byte {
 	if p.message(m); p.offence.table == nil {
 		return nil
 	}
-	return p.offence.response(world.LogOf(p.offence.table.schema))
+	return p.offence.response(world.LogOf(p.offence.table.Schema))
 }
 
 // Learn takes the answer to Question.
 func (s *Session) Learn(world World, rows [][]string) {
-	s.path, s.pathOf = &path{temporary: map[sqltext.Name]bool{}}, world.Map
+	s.path, s.pathOf = &graph.Path{Temporary: map[sqltext.Name]bool{}}, world.Graph
 	for _, row := range rows {
 		name, _ := hex.DecodeString(row[1])
 		switch digest := sqltext.NameOf(string(name)); row[0] {
 		case "isolation":
 			s.standing.usualLevel = sqltext.IsolationNamed(row[1])
 		case "schema":
-			s.path.schemas = append(s.path.schemas, digest)
+			s.path.Schemas = append(s.path.Schemas, digest)
 		default:
-			s.path.temporary[digest] = row[0] == "table"
+			s.path.Temporary[digest] = row[0] == "table"
 		}
 	}
 	s.standing.learn()
@@ -387,8 +388,8 @@ func (p *pass) perform(work *sqltext.Work) {
 
 // follow walks from a statement. If that may change the path, no name can rely on it.
 func (p *pass) follow(work *sqltext.Work) (*walk, offence) {
-	var known *path
-	if p.at.path.known && p.pathOf == p.world.Map {
+	var known *graph.Path
+	if p.at.path.known && p.pathOf == p.world.Graph {
 		known = p.path
 	}
 	p.plan.Names = p.plan.Names || len(work.Uses) > 0
@@ -408,7 +409,7 @@ func (p *pass) follow(work *sqltext.Work) (*walk, offence) {
 // response returns the ErrorResponse for an offence in a table of a shard.
 func (o offence) response(shard string) []byte {
 	table := "a table"
-	if name := o.table.schema + "." + o.table.name; sqltext.IsASCII(name) { // the client's encoding may not be the server's
+	if name := o.table.Schema + "." + o.table.Name; sqltext.IsASCII(name) { // the client's encoding may not be the server's
 		table = "table " + name
 	}
 	why := pgproto3.ErrorResponse{Severity: "ERROR", SeverityUnlocalized: "ERROR", Code: refusal.CodeNotSupported,

@@ -5,26 +5,32 @@ import (
 	"slices"
 
 	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/graph"
 )
+
+const writes = sqltext.Inserts | sqltext.Updates | sqltext.Deletes
 
 // World is what a statement's reach depends on, beside its session.
 type World struct {
-	Map *Map // nil: no survey is there, so every name is unknown
+	Graph *graph.Graph // nil: no survey is there, so every name is unknown
 	// LogOf names the shard whose log orders the commits in a schema.
 	LogOf func(schema string) string
-	Own   string // that of the session
+	Own   string // the log of the session
 	Waits bool   // the session has chosen no level of reading
+
+	// Ambiguous has further names for which the caller needs the search path.
+	Ambiguous map[sqltext.Name]bool
 }
 
 // walk follows one statement to all that it may read.
 type walk struct {
 	World
 	serializable bool
-	session      *path // nil: it is not known
-	views        bool  // the session may have temporary ones
+	session      *graph.Path // nil: it is not known
+	views        bool        // the session may have temporary ones
 
 	logs          []string // beside the session's own
-	unknown       bool     // it names an object that the Map lacks
+	unknown       bool     // it names an object that the graph lacks
 	opaque        bool
 	guessed       bool // the session's path could have told more
 	setsPath      bool
@@ -35,15 +41,15 @@ type walk struct {
 }
 
 type visit struct {
-	object *object
+	object *graph.Object
 	how    sqltext.Action
-	path   *path
+	path   *graph.Path
 	own    bool // path is the session's
 }
 
 // offence is why a statement must be refused. The zero value is no reason.
 type offence struct {
-	table *object
+	table *graph.Object
 	locks bool
 }
 
@@ -79,62 +85,42 @@ func (w *walk) work(work *sqltext.Work, from visit) (o offence) {
 }
 
 func (w *walk) use(use sqltext.Use, from visit) offence {
-	if w.Map == nil {
+	if w.Graph == nil {
 		w.unknown = true
 		return offence{}
 	}
-	objects, known := w.Map.relations, w.Map.transitions
-	if use.How == sqltext.Runs {
-		objects, known = w.Map.routines, w.Map.words
-	}
-	found := objects.find(use, from.path)
+	found := w.Graph.Resolve(use, from.path)
 	var plain, temporary bool
 	if use.Schema == 0 && use.How != sqltext.Runs {
 		if temporary = w.views || w.makesView; w.session != nil {
-			plain, temporary = w.session.temporary[use.Name]
+			plain, temporary = w.session.Temporary[use.Name]
 		}
 	}
-	unknown := temporary && !plain || len(found) == 0 && !use.Optional && !temporary && (use.Schema != 0 || !known[use.Name])
+	unknown := temporary && !plain || len(found) == 0 && !use.Optional && !temporary && !w.Graph.Reserved(use)
 	w.unknown = w.unknown || unknown
 	logs := len(w.logs)
-	builtIn := use.How == sqltext.Runs && use.Schema == 0 && known[use.Name] // the server may choose its own function of that name
+	builtIn := use.How == sqltext.Runs && w.Graph.Reserved(use) // the server may choose its own function of that name
 	all := agreement{spared: temporary || builtIn}
 	for _, one := range found {
 		all.add(w.visit(one, use.How, from))
 	}
-	w.guessed = w.guessed || from.own && from.path == nil && use.Schema == 0 && (all.first.table != nil || w.Waits && (unknown || len(w.logs) > logs))
+	if from.own && from.path == nil && use.Schema == 0 {
+		w.guessed = w.guessed || all.first.table != nil || w.Waits && (unknown || len(w.logs) > logs) || w.Ambiguous[use.Name]
+	}
 	return all.offence()
 }
 
-// find returns the objects that a name may stand for. A routine hides only those with the same arguments.
-func (x index) find(use sqltext.Use, p *path) (found []*object) {
-	switch {
-	case use.Schema != 0:
-		return x.inSchema[[2]sqltext.Name{use.Schema, use.Name}]
-	case p == nil || len(x.anywhere[use.Name]) == 0:
-		return x.anywhere[use.Name]
-	}
-	for _, schema := range p.schemas {
-		for _, one := range x.inSchema[[2]sqltext.Name{schema, use.Name}] {
-			if !slices.ContainsFunc(found, func(earlier *object) bool { return earlier.arguments == one.arguments }) {
-				found = append(found, one)
-			}
-		}
-	}
-	return found
-}
-
 // visit follows one object, once.
-func (w *walk) visit(o *object, how sqltext.Action, from visit) offence {
-	if len(o.uses)+len(o.children)+len(o.effects)+len(o.body) == 0 {
+func (w *walk) visit(o *graph.Object, how sqltext.Action, from visit) offence {
+	if len(o.Works)+len(w.Graph.From(o)) == 0 {
 		return w.rows(o, how)
 	}
 	v, follow := visit{o, how, from.path, from.own}, w.relation
-	if o.routine {
+	if !o.IsRelation() {
 		v.how, follow = sqltext.Runs, w.routine
 	}
-	if o.ownPath {
-		v.path, v.own = o.path, false
+	if o.OwnPath {
+		v.path, v.own = o.Path, false
 	}
 	if known, seen := w.seen[v]; seen {
 		return known
@@ -148,8 +134,8 @@ func (w *walk) visit(o *object, how sqltext.Action, from visit) offence {
 }
 
 // rows takes an access to the rows of a table itself. A write there needs no wait, because the fence of another shard refuses it.
-func (w *walk) rows(o *object, how sqltext.Action) offence {
-	if !o.hasRows || how&sqltext.Selects == 0 || !w.reads(o) {
+func (w *walk) rows(o *graph.Object, how sqltext.Action) offence {
+	if !o.Is(graph.HasRows) || how&sqltext.Selects == 0 || !w.reads(o) {
 		return offence{}
 	}
 	locks := how&sqltext.Locks != 0
@@ -157,8 +143,8 @@ func (w *walk) rows(o *object, how sqltext.Action) offence {
 }
 
 // reads notes the log of a table, and reports whether that is another than the session's.
-func (w *walk) reads(o *object) bool {
-	log := w.LogOf(o.schema)
+func (w *walk) reads(o *graph.Object) bool {
+	log := w.LogOf(o.Schema)
 	if log != w.Own && !slices.Contains(w.logs, log) {
 		w.logs = append(w.logs, log)
 	}
@@ -166,54 +152,66 @@ func (w *walk) reads(o *object) bool {
 }
 
 func (w *walk) routine(v visit) (o offence) {
-	for i := range v.object.body {
-		o = cmp.Or(o, w.work(&v.object.body[i], v))
+	for i := range v.object.Works {
+		o = cmp.Or(o, w.work(&v.object.Works[i], v))
 	}
 	return cmp.Or(o, w.definition(v, 0))
 }
 
 func (w *walk) relation(v visit) offence {
 	r := v.object
-	o := w.rows(r, v.how)
+	own, secured := w.rows(r, v.how), r.Is(graph.Secured)
 	var parts agreement // the server may prune any of them
-	for _, child := range r.children {
-		if v.how&sqltext.Scans != 0 && child.hasRows {
-			w.reads(child)
+	var effects offence
+	for _, e := range w.Graph.From(r) {
+		if e.Kind != graph.Child && (v.how&e.On == 0 || e.Kind == graph.Policy && !secured) {
+			continue
 		}
-		parts.add(w.visit(child, v.how, v))
-	}
-	o = cmp.Or(o, parts.offence())
-	for _, e := range r.effects {
-		if v.how&e.on != 0 && (r.secured || !e.policy) {
-			o = cmp.Or(o, unless(e.doubtful, w.visit(e.to, e.how, v)))
+		switch to := w.Graph.Object(e.To); {
+		case e.Kind == graph.Child:
+			if v.how&sqltext.Scans != 0 && to.Is(graph.HasRows) {
+				w.reads(to)
+			}
+			parts.add(w.visit(to, v.how, v))
+		case e.Kind == graph.Cascade: // it may find no row, so it gives no reason to refuse
+			w.visit(to, sqltext.Updates|e.On, v)
+		case e.Kind == graph.Rule && to.IsRelation(): // the catalog does not say what the rule does there
+			w.visit(to, sqltext.Selects|writes, v)
+		default:
+			effects = cmp.Or(effects, w.visit(to, sqltext.Selects, v))
 		}
 	}
-	if r.secured { // then it is no view
-		return cmp.Or(o, w.definition(v, 0))
+	passed := v.how
+	if secured { // then it is no view
+		passed = 0
 	}
-	return cmp.Or(o, w.definition(v, v.how))
+	return cmp.Or(own, parts.offence(), effects, w.definition(v, passed))
 }
 
 // definition follows what a stored definition uses. passed is what a statement does with the view that has it.
 func (w *walk) definition(v visit, passed sqltext.Action) (o offence) {
-	stored := v.object.stored
 	var locked, written agreement
-	if stored.writes {
+	writesRows := v.object.Is(graph.WritesRows)
+	if writesRows {
 		passed |= writes | sqltext.Scans
 	}
-	for _, used := range v.object.uses {
+	for _, e := range w.Graph.From(v.object) {
+		if e.Kind != graph.Uses && e.Kind != graph.Depends {
+			continue
+		}
+		used := w.Graph.Object(e.To)
 		read := w.visit(used, sqltext.Selects, v)
-		if used.routine {
+		if !used.IsRelation() {
 			o = cmp.Or(o, read)
 			continue
 		}
-		if o = cmp.Or(o, unless(stored.writes, read)); passed&writes != 0 {
+		if o = cmp.Or(o, unless(writesRows, read)); passed&writes != 0 {
 			written.add(w.visit(used, passed&(writes|sqltext.Scans), v))
 		}
-		if passed&sqltext.Locks != 0 || stored.locks {
+		if passed&sqltext.Locks != 0 || v.object.Is(graph.LocksRows) {
 			lock := w.visit(used, sqltext.Selects|sqltext.Locks, v)
 			locked.add(lock)
-			o = cmp.Or(o, unless(stored.nested || passed&sqltext.Locks == 0, lock))
+			o = cmp.Or(o, unless(v.object.Is(graph.Nested) || passed&sqltext.Locks == 0, lock))
 		}
 	}
 	return cmp.Or(o, locked.offence(), written.offence())

@@ -3,7 +3,7 @@
 //
 // At a transfer, Read asks the old server while the client is held. For a failover, Read asks it ahead of time, and
 // State.After adds what the tracker has followed since. State.Restore takes both. A Survey finds the routines and other
-// objects by which a session can change without its statements showing it.
+// objects by which a session can change without its statements showing it, in the graph of package graph.
 //
 // What is always true:
 //

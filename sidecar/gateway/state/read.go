@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/graph"
 	"quorate/sidecar/gateway/routing"
 	"quorate/sidecar/gateway/script"
 	"quorate/sidecar/gateway/tracker"
@@ -78,7 +79,7 @@ const ownJIT = `SELECT pg_catalog.concat((SELECT setting FROM pg_catalog.pg_sett
 
 // routineNames lists the names of all routines, and those of the tables that can be written.
 const routineNames = `SELECT DISTINCT proname, 'routine', 0 FROM pg_catalog.pg_proc
-	UNION ALL SELECT DISTINCT relname, 'table', 0 FROM pg_catalog.pg_class WHERE ` + writable
+	UNION ALL SELECT DISTINCT relname, 'table', 0 FROM pg_catalog.pg_class WHERE oid >= 16384 AND relkind IN ('r', 'p', 'v', 'f')`
 
 // Question is what the gateway knows of a session before it asks the server.
 type Question struct {
@@ -143,7 +144,7 @@ func (s *State) ask(conn io.ReadWriter, q *Question, names []string) (rows [][]s
 		// No name has a character that needs more than the quotes.
 		request.Run(askState, array(names), q.User, strconv.FormatBool(q.Types.Told || q.Types.All))
 		if q.Survey != nil {
-			request.Run(surveyDigest)
+			request.Run(graph.DeepVersion)
 		}
 		if q.Prunes {
 			request.Run(routineNames)

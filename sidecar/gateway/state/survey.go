@@ -8,17 +8,16 @@ import (
 	"strings"
 
 	"quorate/replication/sqltext"
-	"quorate/sidecar/gateway/reach"
-	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/gateway/graph"
 	"quorate/sidecar/gateway/standby"
-	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/postgres/pgwire"
 )
 
 // Survey is what the objects of a database may do to a session without its statements showing it. It does not change
 // once it is made.
 type Survey struct {
-	digest string   // of the catalogs that were read
+	// Only TakeSurvey fills these.
+	digest string   // see graph.DeepVersion
 	names  []string // of the custom settings that routines, policies, views and defaults set or read
 
 	changers       objects // may leave anything in a session
@@ -34,15 +33,16 @@ type Survey struct {
 	written      []string // see WrittenChangers
 	seesProtocol bool     // see SeesProtocol
 
+	// Only a Watch fills these.
 	hazards standby.Hazards
-	reach   *reach.Map
+	graph   *graph.Graph
 }
 
-// objects are those that may do something.
+// objects are the ones that may do something.
 type objects struct {
 	routines []string // with all that may call them, sorted
 	tables   []table  // sorted by their names
-	unasked  []string // descriptions of those that run without being named, as a view or a default does
+	unasked  []string // descriptions of the objects that run without being named, as a view or a default does
 }
 
 // table is one where a write may fire a trigger that runs a routine. Without a routine, the write itself has the effect.
@@ -50,62 +50,130 @@ type table struct{ name, routine string }
 
 func (t table) compare(other table) int { return strings.Compare(t.name, other.name) }
 
-// TakeSurvey reads the catalogs of a database.
-func TakeSurvey(ask Asker) (*Survey, error) { return takeSurvey(ask, askObjects) }
-
-// SurveyRoutines reads only the routines, triggers and views, and locks no table. It does not see what a body of standard SQL does
-// (BEGIN ATOMIC), but only which routines that calls.
-func SurveyRoutines(ask Asker) (*Survey, error) { return takeSurvey(ask, askRoutines) }
-
-// SurveyReach is SurveyRoutines beside shards. It also reads the names of all relations.
-func SurveyReach(ask Asker) (*Survey, error) { return takeSurvey(ask, askReach) }
-
-func takeSurvey(ask Asker, statement string) (*Survey, error) {
-	rows, err := ask(inHex(statement))
+// TakeSurvey reads the catalogs of a database, with all stored expressions.
+func TakeSurvey(ask Asker) (*Survey, error) {
+	g, digest, err := graph.ReadDeep(ask)
 	if err != nil {
 		return nil, err
 	}
-	f, hazards, reached := findings{routines: newCallGraph()}, standby.NewFindings(), reach.NewFindings()
-	withHazards, withReach := statement != askObjects, statement == askReach
-	for _, row := range rows {
-		if len(row) != 5 {
-			return nil, pgwire.ErrMalformed
-		}
-		name, nameErr := hex.DecodeString(row[2])
-		text, textErr := hex.DecodeString(row[3])
-		if err := cmp.Or(nameErr, textErr); err != nil {
-			return nil, err
-		}
-		f.take(row[0], row[1], string(name), string(text), row[4])
-		if withHazards {
-			hazards.Take(row[0], row[1], string(name), string(text), row[4])
-		}
-		if withReach {
-			reached.Take(row[0], row[1], string(name), string(text), row[4])
-		}
+	s := surveyOf(g)
+	for _, o := range g.With(graph.NamesSettings) {
+		s.names = append(s.names, o.Settings...)
 	}
-	s, g := &f.survey, f.routines
+	s.digest = digest
 	if s.names, err = asSpelled(ask, CustomNames(s.names)); err != nil {
 		return nil, err
 	}
-	if s.hazards = hazards.Hazards(); withReach {
-		s.reach = reached.Map()
+	return s, nil
+}
+
+// Watch surveys one database again and again, and reads only what has changed. It locks no table. So it sees no stored expression,
+// and of a body of standard SQL (BEGIN ATOMIC) only the objects that it uses. The zero value has read nothing yet.
+type Watch struct {
+	reader graph.Reader
+	last   *Survey
+}
+
+// Survey returns the same *Survey as the last time if the graph has not changed.
+func (w *Watch) Survey(ask Asker) (*Survey, error) {
+	g, err := w.reader.Read(ask)
+	if err != nil {
+		return nil, err
 	}
-	g.addCallers(&s.changers, f.changers, true)
+	if w.last == nil || w.last.graph != g {
+		w.last = surveyOf(g)
+		w.last.graph, w.last.hazards = g, standby.HazardsOf(g)
+	}
+	return w.last, nil
+}
+
+func surveyOf(g *graph.Graph) *Survey {
+	s := &Survey{seesProtocol: len(g.With(graph.SeesProtocol)) > 0}
+	s.changers.add(g, graph.ChangesSession, byAnyUser)
 	s.written = slices.Clone(s.changers.routines)
-	// Most functions in C that other objects depend on belong to types and indexes, so only a name counts.
-	g.addCallers(&s.changers, f.compiled, false)
-	g.addCallers(&s.weakeners, f.weakeners, true)
-	g.addCallers(&s.setters, f.setters, true)
-	g.addCallers(&s.localSetters, f.localSetters, false)
-	g.addCallers(&s.listeners, f.listeners, false)
-	g.addCallers(&s.firedListeners, f.firedListeners, true)
-	g.addCallers(&s.levelSetters, f.levelSetters, false)
-	g.addCallers(&s.foreign, f.compiled, true)
-	s.foreign.unasked = nil // of the objects that run a function in C, only triggers count
-	g.addCallers(&s.foreign, append(f.linkers, g.dependents[foreignServer]...), true)
-	g.addCallers(&s.lockers, f.lockers, false) // a client relies on no lock that it has not asked for
-	return new(*s), nil                        // without the rest of the findings
+	s.changers.add(g, graph.Compiled, byCalls) // most functions in C that other objects depend on belong to types and indexes
+	s.weakeners.add(g, graph.Weakens, byAnyUser)
+	s.setters.add(g, graph.Sets, byAnyUser)
+	s.localSetters.add(g, graph.SetsLocally, byCalls)
+	s.listeners.add(g, graph.NamesListen, byCalls)
+	s.firedListeners.add(g, graph.Listens, byAnyUser) // triggers that notify often have the mere word in a comment
+	s.levelSetters.add(g, graph.SetsLevel, byCalls)
+	s.foreign.add(g, graph.Compiled, byWrites)
+	s.foreign.add(g, graph.Foreign, byAnyUser)
+	s.lockers.add(g, graph.Locks, byCalls) // a client relies on no lock that it has not asked for
+	return s
+}
+
+// ways says by what a session counts as having run a routine. Each value includes the earlier ones.
+type ways int
+
+const (
+	byCalls   ways = iota
+	byWrites       // to a table whose trigger runs it
+	byAnyUser      // such as a view or a default
+)
+
+// add adds the objects with a trait, and all that may lead to them. A session knows the names that it has used without their schemas,
+// so a text leads to all objects of a name.
+func (o *objects) add(g *graph.Graph, trait graph.Trait, by ways) {
+	var queue []*graph.Object
+	leadsTo := map[*graph.Object]string{} // for all that have been queued: the routine that each leads to next
+	called := map[sqltext.Name]bool{}
+	push := func(routine string, all ...*graph.Object) {
+		for _, one := range all {
+			if _, seen := leadsTo[one]; !seen && (by >= byWrites || !one.IsRelation()) {
+				leadsTo[one], queue = routine, append(queue, one)
+			}
+		}
+	}
+	pushCallers := func(routine string, names ...sqltext.Name) {
+		for _, name := range names {
+			if !called[name] {
+				called[name] = true
+				push(routine, g.Callers(name)...)
+			}
+		}
+	}
+	for push("", g.With(trait)...); len(queue) > 0; queue = queue[1:] {
+		one := queue[0]
+		routine := one.Name
+		switch {
+		case one.ID == 0: // a stored expression
+			o.unasked = append(o.unasked, one.Name)
+			continue
+		case one.IsRelation():
+			routine = leadsTo[one]
+			o.tables = append(o.tables, table{one.Name, routine})
+			pushCallers("", sqltext.AnyName, sqltext.AnyTarget, g.CallOf(one))
+		default:
+			o.routines = append(o.routines, routine)
+			pushCallers(routine, sqltext.AnyName, g.CallOf(one))
+		}
+		if one.User != "" && by == byAnyUser {
+			o.unasked = append(o.unasked, fmt.Sprintf("routine %s (used by %s)", routine, one.User))
+		}
+		for _, e := range g.Into(one) {
+			if from := g.Object(e.From); runs(e.Kind, from, one) {
+				push(routine, from)
+			}
+		}
+	}
+	slices.Sort(o.routines)
+	slices.Sort(o.unasked)
+	slices.SortStableFunc(o.tables, table.compare)
+	o.routines, o.unasked = slices.Compact(o.routines), slices.Compact(o.unasked)
+	o.tables = slices.CompactFunc(o.tables, func(a, b table) bool { return a.name == b.name })
+}
+
+// runs reports whether a call of a routine, or a write to a relation, may take an edge as a call or a write too.
+func runs(kind graph.EdgeKind, from, to *graph.Object) bool {
+	switch {
+	case from.Name == "": // it is not the application's
+		return false
+	case !to.IsRelation():
+		return !from.IsRelation() || kind == graph.Trigger
+	}
+	return kind == graph.Child || kind == graph.Cascade || kind == graph.Rule || from.Is(graph.View)
 }
 
 // asSpelled converts names from the server's encoding to that of the session that asks.
@@ -114,7 +182,7 @@ func asSpelled(ask Asker, names []string) ([]string, error) {
 		if sqltext.IsASCII(name) {
 			continue
 		}
-		rows, err := ask("SELECT pg_catalog.convert_from(pg_catalog.decode('" + hex.EncodeToString([]byte(name)) + "', 'hex'), " + encoding + ")")
+		rows, err := ask("SELECT pg_catalog.convert_from(pg_catalog.decode('" + hex.EncodeToString([]byte(name)) + "', 'hex'), pg_catalog.current_setting('server_encoding'))")
 		if err != nil {
 			return nil, err
 		}
@@ -124,110 +192,6 @@ func asSpelled(ask Asker, names []string) ([]string, error) {
 		names[i] = rows[0][0]
 	}
 	return names, nil
-}
-
-// findings are the rows of a survey so far. The lists have the numbers of the routines that do something themselves.
-type findings struct {
-	survey   Survey
-	routines *callGraph
-
-	changers, compiled, weakeners, setters, localSetters, listeners, firedListeners, levelSetters, lockers, linkers []string
-}
-
-// take reads a row of askObjects.
-func (f *findings) take(kind, oid, name, text, detail string) {
-	if oid != "" && name != "" {
-		f.routines.names[oid] = name
-	}
-	switch kind {
-	case "digest":
-		f.survey.digest, f.routines.utf8 = text, detail == "UTF8"
-	case "name":
-		f.survey.names = append(f.survey.names, text)
-	case "routine":
-		f.takeRoutine(oid, detail, text)
-	case "executes":
-		f.takeAssembler(oid, text, detail == "true")
-	case "rules":
-		f.survey.seesProtocol = true
-	case "compiled":
-		if f.compiled = append(f.compiled, oid); strings.HasPrefix(name, "dblink") && name != "dblink_fdw_validator" {
-			f.linkers = append(f.linkers, oid)
-		}
-	case "depends", "table":
-		f.routines.dependents[detail] = append(f.routines.dependents[detail], oid)
-	case "used":
-		f.routines.users[oid] = text
-	case "expression":
-		f.takeExpression(name, text, detail == "true")
-	}
-}
-
-func (f *findings) takeRoutine(oid, language, body string) {
-	f.routines.read(oid, language, body)
-	e := sqltext.Routine(language, body)
-	f.survey.names = append(f.survey.names, e.Names...)
-	weakens := namesWeakening(body)
-	note := func(list *[]string, does bool) {
-		if does {
-			*list = append(*list, oid)
-		}
-	}
-	note(&f.changers, weakens || sqltext.RoutineMayChangeSession(language, body))
-	note(&f.weakeners, weakens || e.Lasting)
-	note(&f.setters, e.Lasting)
-	note(&f.localSetters, e.Computed && !e.Lasting)
-	note(&f.levelSetters, slices.Contains(e.Names, routing.ReadSetting) || strings.Contains(sqltext.Lower(body), routing.ReadSetting))
-	listens := namesListen(body)
-	note(&f.listeners, listens)
-	// Triggers that notify often have the word in a comment, and each write to their tables would cost a question.
-	note(&f.firedListeners, listens && slices.Contains(sqltext.RoutineReferences(language, body), sqltext.Reference{Kind: sqltext.Listens}))
-	text := []byte(body)
-	note(&f.linkers, sqltext.MayRunProgram(text))
-	note(&f.lockers, sqltext.Mentions(text, "_advisory_xact_"))
-	f.survey.seesProtocol = f.survey.seesProtocol || sqltext.Mentions(text, "statement_timestamp") || sqltext.Mentions(text, "current_query")
-}
-
-// takeAssembler takes a routine with the word EXECUTE. Those of extensions, such as PostGIS and pg_partman, fill in names and values
-// from their own tables, and make no settings for the application.
-func (f *findings) takeAssembler(oid, text string, ofExtension bool) {
-	runsData := !ofExtension && sqltext.RoutineRunsData(text)
-	if runsData {
-		f.setters = append(f.setters, oid)
-	}
-	if runsData || sqltext.RoutineRunsArgument(text) {
-		f.changers, f.weakeners = append(f.changers, oid), append(f.weakeners, oid)
-		f.routines.callers[sqltext.AnyTarget] = append(f.routines.callers[sqltext.AnyTarget], oid)
-	}
-}
-
-// takeExpression takes one that calls a function for settings or advisory locks. writes says that this is not only
-// current_setting.
-func (f *findings) takeExpression(what, text string, writes bool) {
-	s, e := &f.survey, sqltext.Statement(text)
-	s.names = append(s.names, e.Names...)
-	if e.Lasting {
-		s.setters.unasked = append(s.setters.unasked, what)
-	}
-	weakens := writes && (e.Lasting || namesWeakening(text))
-	if weakens {
-		s.weakeners.unasked = append(s.weakeners.unasked, what)
-	}
-	if weakens || writes && sqltext.RoutineMayChangeSession("sql", text) {
-		s.changers.unasked = append(s.changers.unasked, what)
-	}
-}
-
-func namesWeakening(text string) bool {
-	text = sqltext.Lower(text)
-	return slices.ContainsFunc(tracker.Weakening, func(name string) bool { return strings.Contains(text, name) })
-}
-
-func namesListen(text string) (found bool) {
-	sqltext.EachWord([]byte(sqltext.Lower(text)), func(word []byte, _ int) {
-		found = found || string(word) == "listen" || string(word) == "unlisten"
-	})
-	return found
 }
 
 // firstUsed names one of the objects that a session with these calls may have run; empty: none.
@@ -259,14 +223,14 @@ func (s *Survey) ForeignWriter(calls *sqltext.Calls) string { return s.foreign.f
 // SetsLevel reports whether a routine may have changed the level of a session's reads.
 func (s *Survey) SetsLevel(calls *sqltext.Calls) bool { return s.levelSetters.firstUsed(calls) != "" }
 
-// Hazards returns what a follower would answer wrongly. Only SurveyRoutines looks for that.
+// Hazards returns what a follower would answer wrongly. Only a Watch looks for that.
 func (s *Survey) Hazards() standby.Hazards { return s.hazards }
 
-// Reach returns what leads to the tables of each schema; nil: the survey is not one of SurveyReach.
-func (s *Survey) Reach() *reach.Map { return s.reach }
+// Graph returns the graph that a Watch has read.
+func (s *Survey) Graph() *graph.Graph { return s.graph }
 
 // SeesProtocol reports whether a routine could tell a simple query from the same statement in the extended protocol,
-// or a rule could add a SELECT to a write. PostgreSQL sends those rows only for a simple query. Only SurveyRoutines looks for rules.
+// or a rule could add a SELECT to a write. PostgreSQL sends those rows only for a simple query. Only a Watch looks for rules.
 func (s *Survey) SeesProtocol() bool { return s.seesProtocol }
 
 // Weakens reports whether a routine may have let a commit of a session return before the log had it, or reach

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"quorate/sidecar/gateway/graph"
 	"quorate/sidecar/gateway/script"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/postgres/pgwire"
@@ -59,7 +60,7 @@ func (t *Traces) surveyed(conn io.ReadWriter) (*Survey, error) {
 	asOf = time.Now()
 	var reported []byte
 	ask := askerIn(conn, &reported)
-	rows, err := ask(surveyDigest)
+	rows, err := ask(graph.DeepVersion)
 	if err == nil && (len(rows) != 1 || len(rows[0]) != 1 || rows[0][0] != s.digest) {
 		s, err = TakeSurvey(ask)
 	}

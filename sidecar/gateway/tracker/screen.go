@@ -22,7 +22,7 @@ type Screen interface {
 	// OnlyWords reports whether a statement passes unless it has NOTIFY, pg_notify or xmin.
 	OnlyWords() bool
 	// Judge returns the ErrorResponse that a statement gets instead of its result, or a NoticeResponse that it gets too; nil: neither.
-	Judge([]sqltext.Reference) []byte
+	Judge([]sqltext.Work) []byte
 }
 
 // screening is what the tracker knows for that.
@@ -37,14 +37,13 @@ func (t *Tracker) UseScreen(screen Screen) {
 }
 
 // referencesIn returns those of the last statement that may matter. lasts says that it may be kept for long.
-func (s *knownStatements) referencesIn(text []byte, lasts bool) []sqltext.Reference {
+func (s *knownStatements) referencesIn(text []byte, lasts bool) (all []sqltext.Work) {
 	if s.screen == nil || !lasts && !s.words.screened && s.screen.OnlyWords() {
 		return nil
 	}
-	all := sqltext.References(string(text))
-	for _, r := range all {
-		if r.Kind == sqltext.RunsPrepared {
-			all = append(all, s.prepared[r.Name].references...)
+	for _, work := range sqltext.Analyze(string(text), false).Works() {
+		if all = append(all, work); work.Executes != 0 {
+			all = append(all, s.prepared[work.Executes].references...)
 		}
 	}
 	return all
@@ -54,7 +53,7 @@ func (s *knownStatements) referencesIn(text []byte, lasts bool) []sqltext.Refere
 func (t *Tracker) screen(kind byte, body []byte) {
 	s := &t.statements
 	first, rest, _ := bytes.Cut(body, []byte{0})
-	var references []sqltext.Reference
+	var references []sqltext.Work
 	switch kind {
 	case query:
 		references = s.referencesIn(first, false)

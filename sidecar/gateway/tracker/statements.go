@@ -23,7 +23,7 @@ type knownStatements struct {
 // preparedUse is what a prepared statement does when it runs.
 type preparedUse struct {
 	choice     choiceStep
-	references []sqltext.Reference
+	references []sqltext.Work
 	refused    bool // the Screen had an objection when it was prepared
 }
 
