@@ -8,12 +8,13 @@ import (
 // Words is what one search for words finds in a text, in its quotes and comments too. The search needs no lexer and no memory,
 // so it is the filter that spares most requests the rest of the analysis. A field that is false is certain; one that is true is not.
 type Words struct {
-	Sets     bool // SET or set_config
-	Resets   bool // RESET or DISCARD
-	Prepares bool
-	Executes bool
-	Creates  bool
-	Alters   bool
+	Sets        bool // SET or set_config
+	Resets      bool // RESET or DISCARD
+	Prepares    bool
+	Deallocates bool
+	Executes    bool
+	Creates     bool
+	Alters      bool
 
 	NamesListen, NamesUnlisten bool // the word stands anywhere
 	Listens, Unlistens         bool // it may be a command: it may begin a statement, or the text has DO
@@ -69,6 +70,8 @@ func (w *Words) search(text string) {
 			w.Resets = true
 		case "prepare":
 			w.Prepares = true
+		case "deallocate":
+			w.Deallocates = true
 		case "execute":
 			w.Executes, w.Screened = true, true
 		case "notify", "pg_notify", "xmin":
@@ -98,6 +101,17 @@ func (w *Words) search(text string) {
 	w.calls = w.calls || w.effects || strings.ContainsAny(text, "(.")
 }
 
+// MayUse reports whether the text may call a routine, or write to a table, whose name has a word of a set. The set has the words in
+// lower case, by NameOf and by TargetOf. Unlike EachCall, this also searches the body of a routine that the text creates.
+func (a *Analysis) MayUse(words *Calls) (found bool) {
+	writes := false
+	EachWord(a.text, func(word string, end int) {
+		found = found || mayBeCall(a.text[end:]) && words.Has(Lower(word)) || writes && words.Writes(Lower(word))
+		writes = writes || BeginsWrite(word)
+	})
+	return found
+}
+
 // mayBeginStatement takes the text before a word. A command follows a semicolon or a comment, which may end with its line.
 func mayBeginStatement(before string) bool {
 	before = strings.TrimRight(before, " \t\f\v")
@@ -113,13 +127,14 @@ func mayBeCall(after string) bool {
 }
 
 // builtIn are keywords and functions of PostgreSQL that often stand before a parenthesis and change no
-// setting. One that is missing here costs a question to the server for each request.
+// setting unseen. One that is missing here costs a question to the server for each request.
 var builtIn = func() map[string]bool {
 	all := map[string]bool{}
 	for word := range strings.FieldsSeq(`all and any array as between by case cast coalesce distinct else except exists extract filter from
 		greatest group having in intersect join lateral least limit not nullif offset on or over row select then union using values when where
 		abs array_agg avg char concat count date_trunc decimal generate_series json_agg json_build_object jsonb_agg jsonb_build_object length
-		lower max min now numeric rank round row_number string_agg substring sum timestamp to_char trim unnest upper varchar`) {
+		lower max min now numeric rank round row_number string_agg substring sum timestamp to_char trim unnest upper varchar
+		current_setting set set_config setseed timezone`) {
 		all[word] = true
 	}
 	return all

@@ -320,7 +320,7 @@ func (r *recovery) resume(leader routing.Leadership, deferred map[string][]byte)
 		outcome = "resent"
 	case r.plan.Committed:
 		outcome = "committed"
-	case r.plan.Action != tracker.Continue || r.plan.Doomed:
+	case r.plan.Action != tracker.Continue || r.plan.FailedBlock:
 		outcome = "failed"
 	}
 	r.gateway.metrics.kept.WithLabelValues(outcome).Inc()
@@ -412,7 +412,7 @@ func (r *recovery) enter(ctx context.Context, next *routing.Backend, leader rout
 	if err == nil {
 		err = r.honourChoice(next, c.loses)
 	}
-	if err == nil && r.plan.Doomed {
+	if err == nil && r.plan.FailedBlock {
 		err = state.FailBlock(next.Conn)
 	}
 	if err == nil && s.listening != nil {
@@ -429,7 +429,7 @@ func (r *recovery) conclude() *conclusion {
 		c := &conclusion{answer: s.track.Conclude(r.plan)} // which may confirm statements
 		c.state, c.knows = r.state.After(s.track), s.track.KnownTypes()
 		// A request is not sent again beside deferred statements.
-		c.loses = r.plan.Doomed || r.plan.Unconfirmed || tracker.TellsLoss(c.answer) || r.plan.Action == tracker.Resend && len(c.state.Deferred) > 0
+		c.loses = r.plan.FailedBlock || r.plan.Unconfirmed || tracker.TellsLoss(c.answer) || r.plan.Action == tracker.Resend && len(c.state.Deferred) > 0
 		r.concluded = c
 	}
 	return r.concluded
@@ -495,7 +495,7 @@ func (r *recovery) awaitTurn(ctx context.Context) (end func(), err error) {
 	s, none := r.session, &state.Survey{}
 	routines := cmp.Or(s.database.routines.Load(), none)
 	s.mu.Lock()
-	idle, calls := r.plan.Action == tracker.Continue && !r.plan.Doomed, &s.track.Usage().Calls
+	idle, calls := r.plan.Action == tracker.Continue && !r.plan.FailedBlock, &s.track.Usage().Calls
 	changer := cmp.Or(r.formerChanger, r.greeted.Changer(calls), routines.ChangersBefore(none).Changer(calls))
 	waits := s.whenWaiting(!idle || len(routines.ChangersOfAll()) > 0)
 	s.mu.Unlock()

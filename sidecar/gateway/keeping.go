@@ -177,7 +177,7 @@ func (r *recovery) endForState(survey *state.Survey) (answer []byte, loses bool,
 	switch action := r.plan.Action; {
 	case action == tracker.Succeed && !r.plan.Unconfirmed, action == tracker.Deliver:
 		answer = s.track.Conclude(r.plan)
-	case action == tracker.Continue && r.plan.Doomed, action != tracker.Continue && trusted:
+	case action == tracker.Continue && r.plan.FailedBlock, action != tracker.Continue && trusted:
 		s.track.Conclude(r.plan)
 		return nil, true, errors.New(reason)
 	}
@@ -217,7 +217,7 @@ func (r *recovery) honourChoice(next *routing.Backend, loses bool) error {
 	s.mu.Lock()
 	named, ends := slices.Contains(s.track.Usage().Names, config.KeepSetting), s.track.EndsWithTransaction()
 	locker := ""
-	if r.plan.Doomed {
+	if r.plan.FailedBlock {
 		locker = r.survey.Locker(&s.track.Usage().Calls)
 	}
 	s.mu.Unlock()

@@ -1,6 +1,8 @@
 package gateway
 
 import (
+	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -55,7 +57,22 @@ func testBoundNames(t *testing.T, all *regions) {
 		}
 		conns = append(conns, conn)
 	}
+	closing := connect(t, all.dsn("r2", "postgres:secret", "")) // like tokio-postgres, it names each statement and closes it
+	for n := range 300 {
+		statement := fmt.Sprint("s", n)
+		_, err := closing.Prepare(t.Context(), statement, "SELECT set_config($1, $2, false)")
+		if err == nil {
+			_, err = closing.Exec(t.Context(), statement, name, statement)
+		}
+		if err = errors.Join(err, closing.Deallocate(t.Context(), statement)); err != nil {
+			t.Fatal(err)
+		}
+	}
 	all.transfer(t, "r1", "r2", false)
+	var last string
+	if err := closing.QueryRow(t.Context(), "SHOW "+name).Scan(&last); last != "s299" {
+		t.Errorf("after closed statements the setting is %q: %v %s", last, err, detail(err))
+	}
 	for i, tc := range cases {
 		var got string
 		err := conns[i].QueryRow(t.Context(), "SELECT coalesce(current_setting($1, true), '')", exec, name).Scan(&got)

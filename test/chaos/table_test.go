@@ -570,7 +570,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "deferred statements may change their columns",
 		breaks: "a driver decodes values by the description of before",
 		edits: []edit{
-			{"sidecar/gateway/tracker/deferred.go", "described && d.columns != expected:", "described && d.columns != expected && !ON:"},
+			{"sidecar/gateway/tracker/deferred.go", "s.described && d.columns != s.columns:", "s.described && d.columns != s.columns && !ON:"},
 		},
 		tests: []string{"sidecar/gateway TestGateway/moves_whole/what_has_changed_since_the_log-in"},
 	},

@@ -43,7 +43,7 @@ var mutantsOfDifferences = []mutant{
 	{
 		name:   "calls by built-in OIDs pass",
 		breaks: "a driver that has the OIDs of functions built in writes large objects in one region only",
-		edits:  []edit{{"sidecar/gateway/tracker/ending.go", "\tcase t.callsUnwrapped && ", "\tcase !ON && t.callsUnwrapped && "}},
+		edits:  []edit{{"sidecar/gateway/tracker/tracker.go", "\tcase t.callsUnwrapped && ", "\tcase !ON && t.callsUnwrapped && "}},
 		faults: "slow links", features: features{withLargeObjects},
 		tests: []string{"sidecar/gateway TestGateway/calls_by_built-in_OIDs"},
 	},

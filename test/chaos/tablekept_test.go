@@ -29,13 +29,13 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "COMMIT in a failed block passes",
 		breaks: "the COMMIT of a lost transaction returns without an error",
-		edits:  []edit{{"sidecar/gateway/tracker/doom.go", "; !r.rollback {", "; !ON && !r.rollback {"}},
+		edits:  []edit{{"sidecar/gateway/tracker/lostblock.go", "; !r.rollback {", "; !ON && !r.rollback {"}},
 		tests:  []string{"sidecar/gateway TestConversationsAcrossLoss"},
 	},
 	{
 		name:   "an empty query passes in a lost transaction",
 		breaks: "a driver finds its connection sound although its transaction and its locks are gone",
-		edits:  []edit{{"sidecar/gateway/tracker/doom.go", ", kind == emptyQuery:", ", !ON && kind == emptyQuery:"}},
+		edits:  []edit{{"sidecar/gateway/tracker/lostblock.go", ", kind == emptyQuery:", ", !ON && kind == emptyQuery:"}},
 		tests:  []string{"sidecar/gateway TestKeptSessions/lost_transactions"},
 	},
 	{
@@ -71,7 +71,7 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "the holder of a transaction's lock stays",
 		breaks: "a session that only watches its connection believes that it still holds an advisory lock",
-		edits:  []edit{{"sidecar/gateway/tracker/stakes.go", "{ return t.stakes.named || t.stakes.always }", "{ return !ON && (t.stakes.named || t.stakes.always) }"}},
+		edits:  []edit{{"sidecar/gateway/tracker/lostblock.go", "t.namedLock || t.hidden&endsSession != 0", "!ON && (t.namedLock || t.hidden&endsSession != 0)"}},
 		tests:  []string{"sidecar/gateway TestKeptSessions/lost_transactions"},
 	},
 	{
@@ -83,7 +83,7 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "rows of an answer come twice",
 		breaks: "a client gets from the log the rows that it had before the leader failed",
-		edits:  []edit{{"sidecar/gateway/tracker/result.go", "\t\tfrom += t.open.given.unfinished\n", "\t\tif !ON {\n\t\t\tfrom += t.open.given.unfinished\n\t\t}\n"}},
+		edits:  []edit{{"sidecar/gateway/tracker/open.go", "\t\tfrom += t.open.given.unfinished\n", "\t\tif !ON {\n\t\t\tfrom += t.open.given.unfinished\n\t\t}\n"}},
 		tests:  []string{"sidecar/gateway/tracker TestAnswersFromTheLog"},
 	},
 	{
@@ -179,7 +179,7 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "a choice of the level outlives its rollback",
 		breaks: "a session that has no level any more reads xmin in a follower",
-		edits:  []edit{{"sidecar/gateway/tracker/levelchoice.go", "case kind == errorResponse, kind ==", "case kind == errorResponse, !ON && kind =="}},
+		edits:  []edit{{"sidecar/gateway/tracker/level.go", "case kind == errorResponse, kind ==", "case kind == errorResponse, !ON && kind =="}},
 		tests:  []string{"sidecar/gateway TestFollowerRefusesWhatItLacks/chosen"},
 	},
 	{

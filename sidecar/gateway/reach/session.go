@@ -4,66 +4,34 @@ import (
 	"bytes"
 	"encoding/binary"
 	"encoding/hex"
-	"hash/maphash"
 	"iter"
-	"maps"
-	"reflect"
 	"slices"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/replication/sqltext"
 	"quorate/sidecar/gateway/graph"
+	"quorate/sidecar/gateway/prepared"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/postgres/pgwire"
 )
 
-const (
-	// preparedMax bounds the prepared statements that are kept. The tracker may have the text of another one.
-	preparedMax = 4096
-	// textsMax bounds the texts that need no second reading.
-	textsMax = 64
-)
-
 // unreadable stands for a statement of which nothing is known.
 var unreadable = []sqltext.Work{{Opaque: true, Snapshot: true}}
 
-// unnamed is the statement that each Parse without a name replaces.
-var unnamed = sqltext.PreparedOf("")
-
-// Client is what a Session asks of the tracker.
-type Client interface {
-	// Readable returns a statement's text for the functions of sqltext, and whether backslashes escape in it.
-	Readable(text []byte) (_ string, backslashes bool)
-	// Prepared returns the text of a statement that the server has confirmed; empty: it is not known.
-	Prepared(name []byte) string
-	// Errors returns how many errors the server has answered so far.
-	Errors() uint64
-}
-
 // Session follows the statements of one client. It is not safe for concurrent use.
 type Session struct {
-	client   Client
+	client   *tracker.Tracker // has the prepared statements
 	standing standing
 	path     *graph.Path  // as the server has last told it,
 	pathOf   *graph.Graph // when this was the newest
-
-	prepared map[sqltext.Name][]sqltext.Work
-	texts    map[uint64][]sqltext.Work
-	seed     maphash.Seed
-
-	// A Close or a DEALLOCATE may fail, and so would a new statement of that name. The rest of their request is skipped then,
-	// but later requests would run the old statement.
-	released map[sqltext.Name]uint64 // the names that were released since Settle, with the numbers of those requests
-	errors   uint64                  // the client's count at that time
 }
 
 // NewSession returns one that knows nothing yet. midway says that the client has sent statements before.
-func NewSession(client Client, midway bool) *Session {
+func NewSession(client *tracker.Tracker, midway bool) *Session {
 	unknown := setting{changed: midway, pending: midway}
-	return &Session{client: client, prepared: map[sqltext.Name][]sqltext.Work{}, texts: map[uint64][]sqltext.Work{}, seed: maphash.MakeSeed(),
-		released: map[sqltext.Name]uint64{}, errors: client.Errors(), standing: standing{path: unknown, usual: unknown}}
+	return &Session{client: client, standing: standing{path: unknown, usual: unknown}}
 }
 
 // Plan is what must happen before a server gets some messages.
@@ -79,13 +47,11 @@ type Plan struct {
 	Names bool
 }
 
-// pass is one reading of messages. A look ahead has a copy of the standing, and prepared statements of its own.
+// pass is one reading of messages. A look ahead has a copy of the standing.
 type pass struct {
 	*Session
 	world    World
 	at       *standing
-	parsed   map[sqltext.Name][]sqltext.Work
-	closed   map[sqltext.Name]uint64 // what the look ahead would add to released
 	plan     Plan
 	mayAsk   bool
 	begun    bool // a statement has been read
@@ -96,22 +62,7 @@ type pass struct {
 }
 
 // Settle takes the state of the transaction, as in ReadyForQuery, when the server owes no answer.
-func (s *Session) Settle(status byte) {
-	s.standing.settle(status != tracker.Idle)
-	if errors := s.client.Errors(); errors != s.errors {
-		s.errors = errors
-		s.doubtReleased()
-	}
-	clear(s.released)
-}
-
-// doubtReleased lets each released name stand for any statement, until it is released again.
-func (s *Session) doubtReleased() {
-	for name := range s.released {
-		s.keep(name, unreadable)
-	}
-	clear(s.released)
-}
+func (s *Session) Settle(status byte) { s.standing.settle(status != tracker.Idle) }
 
 // Plan takes the messages that the client sends next, and changes nothing.
 func (s *Session) Plan(world World, messages iter.Seq[tracker.Message]) Plan {
@@ -168,25 +119,18 @@ func (s *Session) Learn(world World, rows [][]string) {
 }
 
 func (p *pass) message(m tracker.Message) {
-	first, rest, _ := bytes.Cut(m.Body, []byte{0})
-	second, _, _ := bytes.Cut(rest, []byte{0})
 	p.awaits = m.Kind == pgwire.Parse || p.awaits && m.Kind != pgwire.Sync && m.Kind != pgwire.Query
 	switch m.Kind {
 	case pgwire.Query:
-		p.run(p.works(first, m.Cut))
+		p.run(orUnreadable(p.client.Works(m)))
 		p.at.endRequest()
 	case pgwire.Parse:
-		works := p.works(second, m.Cut)
-		p.prepare(sqltext.PreparedOf(string(first)), works)
+		works := orUnreadable(p.client.Works(m))
 		for i := range works {
 			p.parse(&works[i])
 		}
 	case pgwire.Bind:
-		p.run(p.statement(sqltext.PreparedOf(string(second)), second))
-	case pgwire.Close:
-		if name, statement := bytes.CutPrefix(first, []byte("S")); statement {
-			p.forget(sqltext.PreparedOf(string(name)))
-		}
+		p.run(orUnreadable(p.client.Works(m)))
 	case pgwire.FunctionCall:
 		p.run([]sqltext.Work{{Snapshot: true, SetsPath: true, Opaque: len(m.Body) < 4 || binary.BigEndian.Uint32(m.Body) >= tracker.FirstOwnOID}})
 		p.at.endRequest()
@@ -220,112 +164,18 @@ func (p *pass) takesSnapshot(m tracker.Message) bool {
 	var works []sqltext.Work
 	switch {
 	case m.Kind != pgwire.Bind: // the last word may be a part of another one
-		works = sqltext.Works(p.client.Readable(text[:bytes.LastIndexAny(text, " \t\r\n")+1]))
+		works = p.client.Analyze(text[:bytes.LastIndexAny(text, " \t\r\n")+1]).Works()
 	case whole:
-		works = p.statement(sqltext.PreparedOf(string(text)), text)
+		works = orUnreadable(p.client.PreparedWorks(prepared.NameOf(text)))
 	}
 	return len(works) > 0 && works[0].Snapshot
 }
 
-func (s *Session) works(text []byte, cut bool) []sqltext.Work {
-	if cut {
+func orUnreadable(works []sqltext.Work, known bool) []sqltext.Work {
+	if !known {
 		return unreadable
-	}
-	key := maphash.Bytes(s.seed, text)
-	works, read := s.texts[key]
-	if !read {
-		if len(s.texts) >= textsMax {
-			clear(s.texts)
-		}
-		works = sqltext.Works(s.client.Readable(text))
-		s.texts[key] = works
 	}
 	return works
-}
-
-// prepare takes a new statement. If its name is in use, either this attempt or the earlier one has failed.
-func (p *pass) prepare(name sqltext.Name, works []sqltext.Work) {
-	earlier, ahead := p.parsed[name]
-	if !ahead {
-		earlier = p.prepared[name]
-	}
-	if name != unnamed && earlier != nil && !reflect.DeepEqual(earlier, works) {
-		works = unreadable
-	}
-	p.store(name, works)
-}
-
-func (p *pass) forget(name sqltext.Name) {
-	if p.assuming {
-		p.store(name, nil)
-	} else {
-		delete(p.prepared, name)
-	}
-	switch {
-	case name == unnamed:
-	case p.assuming && p.closed == nil:
-		p.closed = map[sqltext.Name]uint64{name: p.at.request}
-	case p.assuming:
-		p.closed[name] = p.at.request
-	default:
-		if len(p.released) >= preparedMax {
-			p.doubtReleased()
-		}
-		p.released[name] = p.at.request
-	}
-}
-
-func (p *pass) forgetAll() {
-	for _, name := range slices.AppendSeq(slices.Collect(maps.Keys(p.prepared)), maps.Keys(p.parsed)) {
-		p.forget(name)
-	}
-}
-
-func (p *pass) store(name sqltext.Name, works []sqltext.Work) {
-	switch {
-	case !p.assuming:
-		p.keep(name, works)
-	case p.parsed == nil:
-		p.parsed = map[sqltext.Name][]sqltext.Work{name: works}
-	default:
-		p.parsed[name] = works
-	}
-}
-
-func (s *Session) keep(name sqltext.Name, works []sqltext.Work) {
-	for other := range maps.Keys(s.prepared) {
-		if len(s.prepared) < preparedMax {
-			break
-		}
-		delete(s.prepared, other)
-	}
-	s.prepared[name] = works
-}
-
-// unconfirmed reports whether an earlier request has released a name, and may have failed.
-func (p *pass) unconfirmed(name sqltext.Name) bool {
-	request, released := p.closed[name]
-	if !released {
-		request, released = p.released[name]
-	}
-	return released && request != p.at.request
-}
-
-// statement returns a prepared one. name is nil unless a Bind has it.
-func (p *pass) statement(key sqltext.Name, name []byte) []sqltext.Work {
-	if p.unconfirmed(key) {
-		return unreadable
-	}
-	if works, known := p.parsed[key]; known {
-		return works
-	}
-	if works, known := p.prepared[key]; known {
-		return works
-	}
-	if text := p.client.Prepared(name); name != nil && text != "" {
-		return p.works([]byte(text), false)
-	}
-	return unreadable
 }
 
 // parse takes a statement that the server only prepares. That needs its objects, and a snapshot.
@@ -338,27 +188,28 @@ func (p *pass) parse(work *sqltext.Work) {
 }
 
 func (p *pass) run(works []sqltext.Work) {
+	var made map[sqltext.Name][]sqltext.Work // by PREPARE in this text, whose later statements run only if it succeeds
 	for i := range works {
 		work := &works[i]
 		if work.Prepares != 0 {
-			prepared := *work
-			prepared.Prepares = 0
-			p.prepare(work.Prepares, []sqltext.Work{prepared})
+			if made == nil {
+				made = map[sqltext.Name][]sqltext.Work{}
+			}
+			statement := *work
+			statement.Prepares = 0
+			made[work.Prepares] = []sqltext.Work{statement}
 			p.parse(work)
 			continue
 		}
 		p.begin(work)
 		p.perform(work)
-		if work.Executes != 0 {
-			for _, prepared := range p.statement(work.Executes, nil) {
-				prepared.Opaque = prepared.Opaque || prepared.Executes != 0 || prepared.Prepares != 0
-				p.perform(&prepared)
-			}
+		executed := made[work.Executes]
+		if work.Executes != 0 && executed == nil {
+			executed = orUnreadable(p.client.PreparedWorks(work.Executes))
 		}
-		if work.DeallocatesAll {
-			p.forgetAll()
-		} else if work.Deallocates != 0 {
-			p.forget(work.Deallocates)
+		for _, statement := range executed {
+			statement.Opaque = statement.Opaque || statement.Executes != 0 || statement.Prepares != 0
+			p.perform(&statement)
 		}
 		p.at.finish(work)
 	}

@@ -9,8 +9,6 @@ import (
 // standing is where a session will be when the server has run all that was sent. An error may leave it elsewhere, which
 // settle puts right.
 type standing struct {
-	request uint64 // the number of those that have ended
-
 	open     bool              // a transaction has begun,
 	block    bool              // and outlasts its request
 	level    sqltext.Isolation // of that; 0: it is not known
@@ -69,7 +67,7 @@ func (s *standing) finish(work *sqltext.Work) {
 }
 
 func (s *standing) endRequest() {
-	if s.request++; !s.block {
+	if !s.block {
 		s.end()
 	}
 }

@@ -6,7 +6,176 @@ import (
 	"strings"
 
 	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/prepared"
 )
+
+// A lost server cannot be asked for its session's state. So the gateway reads that ahead of time. The tracker
+// follows what it can of the changes since (see Changes and Statements), and says whether there may be others.
+
+const (
+	// valuesMax bounds the Bind messages whose parameters may be names and values of settings.
+	valuesMax = 32 << 10
+	// newCallsMax is how many names a session may add to Usage.Calls before it is Crowded.
+	newCallsMax = 4096
+)
+
+// memory is what the tracker knows for that.
+type memory struct {
+	changed bool // by a statement that cannot be repeated, since the last reading
+
+	// As of that reading.
+	read   learned
+	holds  bool         // see Reading
+	others []*statement // see Reading
+	calls  int          // the length of Usage.Calls when it was last pruned
+
+	// What the client has sent. The server may not have run it.
+	names       int  // how many of Usage.Names have been looked at
+	takesValues bool // a statement has steps that take parameters
+
+	// What the server has answered.
+	committed Changes
+	running   transaction
+	portal    portal
+	completed int // statements of the query string that it works on
+}
+
+// learned sums up what a client knows of types. It only grows.
+type learned struct {
+	numbers   int
+	told, all bool
+}
+
+func (t *Tracker) learned() learned {
+	return learned{numbers: len(t.types.numbers), told: t.types.told, all: t.types.all}
+}
+
+// keeping is the part of classify for a session with Options.Keeps. A statement with unknown effects counts as soon as it is
+// sent or bound, because it may have committed although no answer arrives.
+func (t *Tracker) keeping(s *statement, text []byte, parsed bool) {
+	s.steps = t.checkedSteps(text, preparedSteps(text, s.Types))
+	unknown, executes := hasStep(s.steps, sqltext.Unknown), hasStep(s.steps, sqltext.Executes)
+	s.mark(changesSession, unknown || executes && (s.Name != "" || t.mayExecuteChange()))
+	s.mark(hasSteps, len(s.steps) > 0)
+	s.mark(endsSession, namesLock(text))
+	if unknown && s.analysis.Words().Prepares && sqltext.PreparesChange(s.Text) {
+		t.hidden |= changesSession
+	}
+	t.memory.takesValues = t.memory.takesValues || parsed && slices.ContainsFunc(s.steps, sqltext.Step.TakesParameters)
+}
+
+// remember gives the request for a whole message what follow needs. s is the statement of the message; nil: it has none.
+func (t *Tracker) remember(r *request, kind byte, s *statement, body []byte, cut bool) {
+	m := &t.memory
+	var steps []sqltext.Step
+	switch {
+	case kind == query:
+		steps, r.steps = s.steps, s.steps
+	case kind == parse:
+		steps = s.steps
+	case kind == bind && m.takesValues && !cut:
+		if _, rest, _ := bytes.Cut(body, []byte{0}); len(rest) <= valuesMax {
+			_, values, _ := bytes.Cut(rest, []byte{0})
+			r.values = bytes.Clone(values)
+		}
+	}
+	// Only the server can say whether a custom setting exists that the client names in another way.
+	for _, name := range t.usage.Names[m.names:] {
+		m.changed = m.changed || !slices.ContainsFunc(steps, func(s sqltext.Step) bool { return s.Kind == sqltext.Sets && s.Name == name })
+	}
+	m.names = len(t.usage.Names)
+}
+
+// preparedSteps returns the steps of a statement whose parameters have these types.
+func preparedSteps(text []byte, types []uint32) []sqltext.Step {
+	const inferred, textOID, unknownOID, varcharOID = 0, 25, 705, 1043
+	steps := sqltext.Steps(text)
+	converts := func(oid uint32) bool {
+		return oid != inferred && oid != textOID && oid != unknownOID && oid != varcharOID
+	}
+	if slices.ContainsFunc(steps, sqltext.Step.TakesParameters) && slices.ContainsFunc(types, converts) {
+		return []sqltext.Step{{Kind: sqltext.Unknown}}
+	}
+	return steps
+}
+
+func hasStep(steps []sqltext.Step, kind sqltext.StepKind) bool {
+	return slices.ContainsFunc(steps, func(s sqltext.Step) bool { return s.Kind == kind })
+}
+
+// mayExecuteChange reports whether EXECUTE may find a statement that changes the session.
+func (t *Tracker) mayExecuteChange() bool { return t.possible()&(changesSession|hasSteps) != 0 }
+
+// Unread reports whether the session's state may differ from what the gateway has read last, or from that
+// of a new session, in more than its Statements and Changes.
+func (t *Tracker) Unread() bool {
+	return t.options.Keeps && (t.memory.changed || t.memory.read != t.learned())
+}
+
+// Reading is what the tracker needs of a state that the gateway has read.
+type Reading struct {
+	Statements []Statement // of Parse messages
+	Others     []string    // the names of the prepared statements that the gateway keeps itself
+	Holds      bool        // the session has something that no other server can be given, such as a lock
+	Changer    bool        // a statement of PREPARE may change the session; a DO can have made it unseen
+}
+
+// Read says that the gateway has read the state of the session, which is idle.
+func (t *Tracker) Read(r Reading) {
+	m := &t.memory
+	listed := map[*statement]bool{}
+	for _, one := range r.Statements {
+		s := t.named(one.Name)
+		switch {
+		case s == nil || s.bySQL:
+			s = t.adopt(one.Name, one.parseBody())
+		case one.Text == Placeholder:
+		case one.Text != s.Text: // the client has changed its encoding
+			s.Text = one.Text
+			fallthrough
+		default:
+			s.Types, s.traits = one.Types, s.traits&^hasLostTypes
+		}
+		listed[s] = true
+		t.put(s)
+	}
+	m.others = nil
+	for _, name := range r.Others {
+		s := t.named(name)
+		if s == nil || !s.bySQL && !listed[s] { // a routine or a DO block has prepared it
+			s = &statement{bySQL: true}
+		}
+		s.Name, listed[s], m.others = name, true, append(m.others, s)
+		t.put(s)
+	}
+	for name, s := range t.table.All() {
+		if !listed[s] {
+			t.table.Put(name, nil)
+		}
+	}
+	if r.Changer {
+		t.hidden |= changesSession
+	}
+	m.changed, m.read, m.holds, m.committed = false, t.learned(), r.Holds, Changes{}
+}
+
+// Crowded reports whether Usage.Calls has grown so much that the gateway should call Prune.
+func (t *Tracker) Crowded() bool { return t.usage.Calls.Len() > t.memory.calls+newCallsMax }
+
+// Prune removes from Usage.Calls the names by which the session cannot have called anything, because they are not
+// among those of the database's routines and tables. It keeps those in Statements, which may run again when there is such a routine.
+func (t *Tracker) Prune(routines *sqltext.Calls) {
+	if s := t.table.Confirmed(prepared.Target{}); s != nil {
+		s.analysis.EachCall(routines.Add)
+	}
+	for _, s := range t.table.All() {
+		if !s.bySQL {
+			s.analysis.EachCall(routines.Add)
+		}
+	}
+	t.usage.Calls.Retain(routines)
+	t.memory.calls = t.usage.Calls.Len()
+}
 
 // Pools set or reset something at each use of a session, more often than the gateway could read its state. So the
 // tracker keeps the statements that can be repeated. A statement counts when the server has completed it, and
@@ -30,7 +199,12 @@ type Changes struct {
 // Changes returns what the session has changed since the last reading. It is all of that unless Unread is true.
 func (t *Tracker) Changes() Changes {
 	c := t.memory.committed
-	c.Settings, c.Defined, c.Deallocated = slices.Clone(c.Settings), slices.Clone(c.Defined), slices.Clone(c.Deallocated)
+	c.Settings, c.Defined = slices.Clone(c.Settings), slices.Clone(c.Defined)
+	for _, s := range t.memory.others {
+		if t.named(s.Name) != s {
+			c.Deallocated = append(c.Deallocated, s.Name)
+		}
+	}
 	return c
 }
 
@@ -70,28 +244,22 @@ type savepoint struct {
 
 // portal is one whose statement has steps, and which has not run yet.
 type portal struct {
-	name  uint64
+	name  prepared.Target
 	steps []sqltext.Step
 }
 
 // follow takes a message of the server, and the request that it answers.
-func (t *Tracker) follow(r request, kind byte, body []byte) {
+func (t *Tracker) follow(r *request, kind byte, body []byte) {
 	m := &t.memory
 	if kind == noticeResponse || kind == notification || kind == parameterStatus {
 		return
 	}
-	if m.portal.steps != nil && r.kind != describe && (r.kind != execute || r.portal != m.portal.name) {
+	if m.portal.steps != nil && r.kind != describe && (r.kind != execute || r.target != m.portal.name) {
 		m.changed, m.portal = true, portal{} // FETCH could run it too
 	}
 	switch kind {
-	case parseComplete:
-		if r.unnamed {
-			m.unnamedSteps = r.steps
-		}
 	case bindComplete:
-		m.portal = portal{r.portal, m.boundSteps(r)}
-	case closeComplete:
-		m.deallocate(r.statement)
+		m.portal = portal{r.target, boundSteps(t.table.Confirmed(r.target), r.values)}
 	case commandComplete, portalSuspended:
 		steps := m.runningSteps(r)
 		if r.kind == query {
@@ -114,7 +282,7 @@ func (t *Tracker) follow(r request, kind byte, body []byte) {
 }
 
 // runningSteps returns the steps of the statement that the server runs for a request.
-func (m *memory) runningSteps(r request) []sqltext.Step {
+func (m *memory) runningSteps(r *request) []sqltext.Step {
 	if r.kind != query {
 		return m.portal.steps
 	}
@@ -124,17 +292,13 @@ func (m *memory) runningSteps(r request) []sqltext.Step {
 	return r.steps[from:to]
 }
 
-// boundSteps returns the steps of the portal that a Bind has made; nil: it has none.
-func (m *memory) boundSteps(r request) (bound []sqltext.Step) {
-	steps := m.unnamedSteps
-	if !r.unnamed {
-		steps = nil
-		if s := m.journal.statements[r.runs]; s != nil {
-			steps = s.steps
-		}
+// boundSteps returns the steps of a portal; nil: it has none. The statement is nil if the table lacks it.
+func boundSteps(s *statement, values []byte) (bound []sqltext.Step) {
+	if s == nil {
+		return nil
 	}
-	for _, step := range steps {
-		bound = append(bound, step.Bind(func(n int) ([]byte, bool) { return boundValue(r.values, n) }))
+	for _, step := range s.steps {
+		bound = append(bound, step.Bind(func(n int) ([]byte, bool) { return boundValue(values, n) }))
 	}
 	return bound
 }
@@ -170,11 +334,9 @@ func (t *Tracker) take(step sqltext.Step) {
 	case sqltext.Unknown:
 		m.changed = true
 	case sqltext.Executes:
-		m.changed = m.changed || m.mayExecuteChange()
+		m.changed = m.changed || t.mayExecuteChange()
 	case sqltext.Releases:
 		m.changed = m.changed || m.holds
-	case sqltext.Deallocates:
-		m.deallocateNamed(step.Name)
 	case sqltext.Sets:
 		m.changed = m.changed || !t.repeats(step.Setting) || step.Partial && x.ranOthers // its other part may be local
 		m.define(step)
@@ -250,26 +412,4 @@ func (m *memory) end(committed bool) {
 		}
 	}
 	m.running = transaction{}
-}
-
-// deallocateNamed takes a DEALLOCATE, which no rollback undoes. The empty name stands for all.
-func (m *memory) deallocateNamed(name string) {
-	if name != "" {
-		key := nameDigest([]byte(name))
-		m.journal.put(key, nil)
-		m.deallocate(key)
-		return
-	}
-	m.journal.statements, m.journal.bytes = nil, 0
-	for key := range m.others {
-		m.deallocate(key)
-	}
-}
-
-// deallocate notes that a statement is gone, if the last reading has it.
-func (m *memory) deallocate(key uint64) {
-	if name, listed := m.others[key]; listed {
-		m.committed.Deallocated = append(m.committed.Deallocated, name)
-		delete(m.others, key)
-	}
 }

@@ -2,10 +2,14 @@ package tracker
 
 import (
 	"bytes"
+	"cmp"
+	"iter"
 	"math"
+	"slices"
 	"strings"
 
 	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/prepared"
 	"quorate/sidecar/postgres/pgwire"
 )
 
@@ -47,7 +51,8 @@ func (t *Tracker) Sent(b []byte) (n int) {
 		}
 	}
 	defer record()
-	for n < len(b) && !t.Stale(b[n:]) && !t.AwaitsTurn(b[n:]) && !t.UsesDeferred(b[n:]) && !t.Backlogged() && t.screening.refused == nil {
+	defer t.cache.trim()
+	for n < len(b) && !t.Stale(b[n:]) && !t.AwaitsTurn(b[n:]) && !t.UsesDeferred(b[n:]) && !t.Backlogged() && t.refusal.message == nil {
 		if in.have < headerBytes {
 			got := copy(in.header[in.have:], b[n:])
 			if in.have, n = in.have+got, n+got; in.have < headerBytes {
@@ -80,109 +85,62 @@ func (t *Tracker) Sent(b []byte) (n int) {
 	return n
 }
 
-// keep stores a part of the body. Parameters count where they may be names or values of settings.
+// keep stores a part of the body. Of a Bind, both names count, and the parameters if they may be names or values of settings.
 func (in *inbound) keep(part []byte, parameters bool) {
 	room := namesBytes
-	if kind := in.header[0]; kind == query || kind == parse || kind == bind && parameters {
+	if kind := in.header[0]; kind == query || kind == parse || kind == bind && (parameters || bytes.Count(in.body, []byte{0}) < 2) {
 		room = statementMax
 	}
-	room -= len(in.body)
+	room = max(0, room-len(in.body))
 	in.body, in.cut = append(in.body, part[:min(room, len(part))]...), in.cut || len(part) > room
 }
 
 // request takes a whole message.
 func (t *Tracker) request(kind byte, body []byte, cut bool) {
-	unnamed := false
+	s, text := t.statementIn(kind, body, cut)
+	if s != nil {
+		t.classify(s, text, kind == parse)
+	}
+	number := t.requests.push(kind)
+	candidates := t.enter(number, kind, body, s)
+	m := Message{Kind: kind, Body: body, statement: only(candidates)}
 	switch kind {
 	case query:
-		unnamed = true // it drops that statement
-		t.statement(body, cut, nil)
-		t.types.query(body, cut)
-	case parse:
-		name, rest, _ := bytes.Cut(body, []byte{0})
-		unnamed = len(name) == 0
-		t.statement(rest, cut, name)
-		t.types.parse(name, rest, cut)
+		t.runs(s.traits, s)
 	case bind:
-		_, rest, _ := bytes.Cut(body, []byte{0}) // the portal
-		name, _, whole := bytes.Cut(rest, []byte{0})
-		unnamed = whole && len(name) == 0
-		t.types.bind(name, whole)
-		t.watch.bind(t.options.Watched, body, unnamed, t.usage.Computed)
-		t.turn.Channels = t.turn.Channels || t.turn.prepared[string(name)]
-		if t.usage.Computed {
-			t.usage.bound(body, cut)
-			t.bindSetter(name, rest)
-		}
-		if u := &t.unnamed; unnamed && u.number != t.requests.sent { // it may have been parsed in an earlier transaction
-			t.usage.bound(u.parse, false)
-		}
-	case describe, closeObject:
-		unnamed = string(body) == "S\x00"
-		t.types.keeps = t.types.keeps || kind == describe && bytes.HasPrefix(body, []byte("S"))
+		t.bound(candidates, body, cut)
+	case describe:
+		t.types.keeps = t.types.keeps || bytes.HasPrefix(body, []byte("S"))
 	case functionCall:
 		t.usage.fastPath(body)
 		t.callsUnwrapped = t.callsUnwrapped || isUnwrapped(body)
+		t.memory.changed = true // the calls for large objects are the usual ones, and the rest cannot be told from them
 	case terminate:
 		t.up.gone = true
 	}
-	if t.statements.screen != nil || t.guard != nil {
-		t.statements.sent(kind, body, t.options.Watched)
+	s = cmp.Or(s, prepared.Newest(candidates))
+	r := &request{} // of a message that the server ignores
+	if number != 0 {
+		r = t.requests.last()
 	}
-	var rollback bool
-	var does effects
+	if kind == parse || kind == bind || kind == describe || kind == execute {
+		r.target, r.bindsUnnamed = prepared.TargetOf(kind, body), kind == bind && prepared.BoundBy(body).Name == 0
+	}
 	if t.options.Keeps {
-		t.open.whole(kind)
-		does = t.remember(kind, body, cut)
-		t.stakes.sent(kind, body)
-		rollback = t.doomed(kind, body)
+		t.open.whole(kind, body, s)
+		t.remember(r, kind, s, body, cut)
+		r.rollback = t.lostBlock.sent(kind, s, t.table.Complete())
 	}
-	before := t.requests.sent
-	t.requests.push(kind, unnamed)
-	if statement := t.descriptions.about(kind, body); t.requests.sent != before {
-		r := t.requests.last()
-		r.statement, r.rollback, r.effects = statement, rollback, does
-		if t.statements.screen != nil {
-			t.screen(kind, body)
-		}
+	if t.screen != nil && number != 0 && (kind == query || kind == bind) {
+		t.judge(kind, s)
 	}
 	if t.guard != nil {
-		if refused := t.guard(Message{Kind: kind, Body: body, Cut: cut}); refused != nil && t.requests.sent != before {
+		if refused := t.guard(m); refused != nil && number != 0 {
 			t.refuse(kind, refused)
 		}
 	}
 	t.deferred.checked = false
-	if u := &t.unnamed; kind == parse && unnamed && !cut && t.requests.sent != before {
-		if cap(u.parse) > keptMax {
-			u.parse = nil
-		}
-		u.parse, u.number = append(u.parse[:0], body...), t.requests.sent
-	}
-	t.usage.setters.sameBatch = !endsRequest(kind) && (t.usage.setters.sameBatch || kind == parse && unnamed)
 	t.up.stale = t.up.stale || endsRequest(kind) && t.mayHaveChanged()
-}
-
-// statement takes one that is prepared under a name, unless that is nil.
-func (t *Tracker) statement(body []byte, cut bool, name []byte) {
-	text, _, _ := bytes.Cut(body, []byte{0})
-	text, masked := sqltext.MaskSecondBytes(text, t.encoding())
-	t.refused = t.refused || t.limits.Roles && sqltext.ChangesRoles(string(text))
-	var words listenWords
-	if t.options.Listeners != nil {
-		words.routines = t.options.Listeners()
-	}
-	var watched watchWords
-	watched.parts[0], watched.parts[1], _ = strings.Cut(t.options.Watched, ".")
-	alters, names := t.usage.statement(text, cut, name, t.options.Watched, &words, &watched)
-	if masked {
-		t.usage.reencoded() // the names that it has found are not the client's
-	}
-	if alters {
-		t.altered(text)
-	}
-	t.watch.statement(&watched, names, name)
-	t.statements.words = watched
-	t.listening(&words, name)
 }
 
 func (t *Tracker) beginsRequest(b []byte) bool {
@@ -200,3 +158,62 @@ func (t *Tracker) Left() { t.up.gone = true }
 
 // Gone reports whether the client has ended the session.
 func (t *Tracker) Gone() bool { return t.up.gone }
+
+// Message is a message of the client. Of a Bind, the body may have only the names.
+type Message struct {
+	Kind byte
+	Body []byte
+
+	Unfinished bool // the client has sent only its beginning so far; a Guard gets no such message
+
+	statement *statement // see Tracker.Works
+}
+
+// Guard sees each message that the server gets. It returns the ErrorResponse that a Query or a Bind gets instead of its result;
+// nil: none. It is called within Sent.
+type Guard func(Message) []byte
+
+// UseGuard makes Refuse and ChoseLevel work, as UseScreen does.
+func (t *Tracker) UseGuard(guard Guard) { t.guard = guard }
+
+// Ahead yields the messages that end within b, which the client sends next, and then the one that only begins there.
+// Meanwhile PreparedWorks answers as if the server had got the messages so far.
+func (t *Tracker) Ahead(b []byte) iter.Seq[Message] {
+	return func(yield func(Message) bool) {
+		in, b, number := &t.up, b, t.requests.sent
+		defer t.table.Suppose()()
+		whole := func(kind byte, body []byte, cut bool) bool {
+			s, _ := t.statementIn(kind, body, cut)
+			number++
+			return yield(Message{Kind: kind, Body: body, statement: only(t.enter(number, kind, body, s))})
+		}
+		switch {
+		case in.have < headerBytes && in.have > 0:
+			b = slices.Concat(in.header[:in.have], b)
+		case in.have == 0:
+		case in.left > len(b) || !whole(in.header[0], slices.Concat(in.body, b[:in.left]), in.cut):
+			return
+		default:
+			b = b[in.left:]
+		}
+		for len(b) >= headerBytes && pgwire.ServerAccepts(b[:headerBytes]) {
+			size := pgwire.MessageBytes(b)
+			if size > len(b) {
+				break
+			}
+			if !whole(b[0], b[headerBytes:size], false) {
+				return
+			}
+			b = b[size:]
+		}
+		if len(b) > 0 {
+			yield(Message{Kind: b[0], Body: b[min(headerBytes, len(b)):], Unfinished: true})
+		}
+	}
+}
+
+// Analyze returns the analysis of a part of a client's text.
+func (t *Tracker) Analyze(text []byte) *sqltext.Analysis {
+	text, _ = sqltext.MaskSecondBytes(text, t.encoding())
+	return sqltext.Analyze(string(text), t.defaults.backslashes)
+}

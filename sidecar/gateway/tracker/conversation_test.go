@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
+	"quorate/sidecar/gateway/prepared"
 	"quorate/sidecar/postgres/pgwire"
 )
 
@@ -238,11 +239,11 @@ func (c *conversation) probe() {
 	if c.track.Status() != Idle {
 		return
 	}
-	if !c.track.Idle() && !c.track.unnamed.bound() {
+	if !c.track.Idle() && !c.track.needsItsServer() {
 		c.failf("the server is idle, and the tracker is not")
 	}
 	exists := !strings.Contains(c.ask(&pgproto3.Describe{ObjectType: 'S'}, &pgproto3.Sync{}), "E26000")
-	if exists != (c.track.unnamed.exists != 0) {
+	if exists != (c.track.table.Confirmed(prepared.Target{}) != nil) {
 		c.failf("the server has an unnamed statement: %v", exists)
 	}
 	c.compared[map[bool]string{true: "unnamed", false: "no unnamed"}[exists]]++

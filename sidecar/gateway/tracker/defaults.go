@@ -2,8 +2,10 @@ package tracker
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 
+	"quorate/replication/sqltext"
 	"quorate/sidecar/postgres/pgwire"
 )
 
@@ -15,11 +17,14 @@ var keptDefaults = []string{"TimeZone", "DateStyle", "IntervalStyle", "standard_
 type defaults struct {
 	first map[string]string // when the client logged in
 	told  map[string]string // those that have been reported since
+
+	backslashes bool // standard_conforming_strings is off
 }
 
 // Greeted takes the messages with which the first server has begun the session.
 func (t *Tracker) Greeted(greeting []byte) {
 	t.defaults.first = reportsIn(greeting)
+	t.defaults.backslashes = t.defaults.first["standard_conforming_strings"] == "off"
 	t.usage.Calls.UTF8 = t.defaults.first["client_encoding"] == "UTF8" && t.defaults.first["server_encoding"] == "UTF8"
 }
 
@@ -52,9 +57,12 @@ func (t *Tracker) reported(body []byte) {
 	if t.defaults.told == nil {
 		t.defaults.told = map[string]string{}
 	}
-	if t.defaults.told[name] = value; name == "client_encoding" {
+	switch t.defaults.told[name] = value; name {
+	case "client_encoding":
 		t.usage.reencoded()
 		t.memory.changed = true
+	case "standard_conforming_strings":
+		t.defaults.backslashes, t.cache = value == "off", analysisCache{}
 	}
 }
 
@@ -75,4 +83,22 @@ func (t *Tracker) OtherDefaults(greeting []byte) map[string]string {
 		}
 	}
 	return other
+}
+
+// encoding returns the client's.
+func (t *Tracker) encoding() string {
+	if t.usage.Calls.UTF8 {
+		return "UTF8"
+	}
+	return cmp.Or(t.defaults.told["client_encoding"], t.defaults.first["client_encoding"])
+}
+
+// checkedSteps returns the steps that were read from a text, unless one of its backslashes is half of a character.
+// Steps keep parts of the text for the next server, so they cannot come from a masked one.
+func (t *Tracker) checkedSteps(text []byte, steps []sqltext.Step) []sqltext.Step {
+	backslash := []byte{'\\'}
+	if masked, changed := sqltext.MaskSecondBytes(text, t.encoding()); changed && bytes.Count(masked, backslash) != bytes.Count(text, backslash) {
+		return []sqltext.Step{{Kind: sqltext.Unknown}}
+	}
+	return steps
 }

@@ -43,8 +43,6 @@ const (
 )
 
 type deferred struct {
-	statements map[string][]byte // the bodies of their Parse messages, after the name
-
 	step     deferredStep
 	last     uint64 // the number of the last request of that step
 	answered bool   // the server has described a statement in that step,
@@ -54,34 +52,51 @@ type deferred struct {
 
 // CanDefer reports whether the tracker would notice that the columns of a statement have changed.
 func (t *Tracker) CanDefer(name string) bool {
-	columns, described := t.descriptions.columns[nameDigest([]byte(name))]
-	return columns != 0 || !described && !t.descriptions.forgot
+	if s := t.named(name); s != nil && s.described {
+		return s.columns != 0
+	}
+	return t.table.Complete()
 }
 
 // Defer names all statements that have, or will have, a placeholder. Each comes with the body of its Parse
 // message after the name, or with nil if it was deferred before.
 func (t *Tracker) Defer(statements map[string][]byte) {
-	all := map[string][]byte{}
-	for name, body := range statements {
-		if body == nil {
-			body = t.deferred.statements[name]
-		}
-		if body != nil {
-			all[name] = body
+	for _, s := range t.table.All() {
+		if _, stays := statements[s.Name]; s.deferred != nil && !stays {
+			t.setDeferred(s, nil)
 		}
 	}
-	t.deferred.statements = all
+	for name, body := range statements {
+		switch s := t.named(name); {
+		case body == nil:
+		case s == nil || s.bySQL:
+			t.setDeferred(t.adopt(name, body), body)
+		default:
+			t.setDeferred(s, body)
+		}
+	}
 }
+
+// setDeferred takes nil for a statement that has no placeholder any more.
+func (t *Tracker) setDeferred(s *statement, body []byte) {
+	s.deferred, s.traits = body, s.traits&^isDeferred
+	s.mark(isDeferred, body != nil)
+	t.put(s)
+}
+
+// hasDeferred reports whether any statement is deferred.
+func (t *Tracker) hasDeferred() bool { return t.table.Listed()&isDeferred != 0 }
 
 // UsesDeferred reports whether b, which the client sends next, begins a message that may need a deferred
 // statement. Then Reprepare says what the server gets instead.
 func (t *Tracker) UsesDeferred(b []byte) bool {
-	d := &t.deferred
-	if len(d.statements) == 0 || d.checked || !t.up.between() {
+	begun := t.deferred.step != notBegun // the server may have confirmed an earlier Close of the statement since
+	if !begun && !t.hasDeferred() || t.deferred.checked || !t.up.between() {
 		return false
 	}
 	name, known := statementUsed(b)
-	return !known || d.statements[name] != nil
+	s := t.named(name)
+	return !known || name != "" && (begun || s != nil && s.deferred != nil)
 }
 
 // statementUsed returns the statement of the Bind or Describe with which b begins; false: b is too short.
@@ -103,7 +118,7 @@ func statementUsed(b []byte) (name string, known bool) {
 	if !whole {
 		return "", int64(len(b)) >= min(size, lookAheadMax)
 	}
-	return statementKey(statement), true
+	return string(statement), true
 }
 
 // Repreparing reports whether the server has yet to answer what Reprepare has returned.
@@ -120,38 +135,37 @@ func (t *Tracker) Reprepare(b []byte) (own []byte, short bool, err error) {
 	if !known {
 		return nil, true, nil
 	}
-	d := &t.deferred
+	d, s := &t.deferred, t.named(name)
 	step, answered := d.step, d.answered
 	d.step, d.answered, t.open.spilt = notBegun, false, true
 	send := func(kind byte, body ...string) {
-		before := t.requests.sent
-		if t.requests.push(kind, false); t.requests.sent != before {
+		if t.requests.push(kind) != 0 {
 			t.requests.last().own = true
 		}
 		own, d.last = append(own, pgwire.Frame(kind, []byte(strings.Join(body, "")))...), t.requests.sent
 	}
 	prepare := func(as string) {
 		send(closeObject, "S", as, "\x00")
-		send(parse, as, "\x00", string(d.statements[name]))
+		send(parse, as, "\x00", string(s.deferred))
 	}
-	expected, described := t.descriptions.columns[nameDigest([]byte(name))]
 	switch {
+	case s == nil || s.deferred == nil:
 	case step == notBegun && !t.requests.copying:
 		d.step = describing
 		send(describe, "S", name, "\x00")
 	case !answered: // the server skips the client's message too
 	case step == describing && d.columns != placeholderColumns:
-		delete(d.statements, name)
+		t.setDeferred(s, nil)
 	case step == describing:
 		d.step = parsing
 		prepare(OwnStatement)
 		send(describe, "S", OwnStatement, "\x00")
 		send(closeObject, "S", OwnStatement, "\x00")
-	case !t.CanDefer(name) || described && d.columns != expected:
+	case !t.CanDefer(name) || s.described && d.columns != s.columns:
 		return nil, false, ErrOtherColumns
 	default:
 		prepare(name)
-		delete(d.statements, name)
+		t.setDeferred(s, nil)
 	}
 	if d.checked = d.step == notBegun; !d.checked {
 		send(flush)

@@ -139,7 +139,7 @@ const (
 func (t *Tracker) doubt() doubt {
 	cancelled := t.options.Writes && t.mayBeCancelled()
 	switch {
-	case t.id != "" && (cancelled || t.usage.mayMute || t.usage.mutesAgain):
+	case t.id != "" && (cancelled || t.usage.mayMute || t.possible()&mutes != 0):
 		return maybeCancelled
 	case t.gate.unannounced && t.id == "", t.gate.unconfirmed && t.id != "", cancelled:
 		return maybeMuted

@@ -52,8 +52,8 @@ const (
 // Plan is the decision of AfterLoss.
 type Plan struct {
 	Action Action
-	// Doomed says that the client goes on in a transaction block, which the next server must have as a failed one.
-	Doomed bool
+	// FailedBlock says that the client goes on in a transaction block, which the next server must have as a failed one.
+	FailedBlock bool
 	// Committed says that the open request was one transaction, and that the log has it.
 	Committed bool
 	// Unconfirmed says that the open request is the ROLLBACK of a transaction which may have read early commits that
@@ -72,7 +72,6 @@ type Plan struct {
 // Obstacle says why the session cannot go on without its server, whatever the logs say; empty: it may, unless
 // it is Unread.
 func (t *Tracker) Obstacle() string {
-	u := &t.unnamed
 	switch {
 	case t.up.gone, t.down.failed, t.down.away, t.requests.unmatched:
 		return "it was ending or moving, or its conversation cannot be followed"
@@ -88,9 +87,9 @@ func (t *Tracker) Obstacle() string {
 		return "its transaction has named an advisory lock, or quorate.keep_session"
 	case t.usage.weakens:
 		return "it has named a setting that decides whether commits are replicated"
-	case t.memory.journal.full:
+	case !t.table.Complete(), t.table.Listed()&hasLostTypes != 0:
 		return "it has too many prepared statements"
-	case u.bound() && (u.exists == u.number || !t.Due()):
+	case t.needsItsServer():
 		return "it was about to run a statement that cannot be prepared elsewhere"
 	}
 	return ""
@@ -102,10 +101,10 @@ func (t *Tracker) AfterLoss(f Findings) Plan {
 		return Plan{Reason: why}
 	}
 	if !t.Due() {
-		return Plan{Action: Continue, Doomed: t.status != Idle}
+		return Plan{Action: Continue, FailedBlock: t.status != Idle}
 	}
 	o := &t.open
-	commands, bare := t.openCommands()
+	commands, bare := o.commands()
 	ends := slices.ContainsFunc(commands, sqltext.Command.Ends)
 	only := sqltext.Other
 	if len(commands) == 1 && o.single() {
@@ -132,8 +131,8 @@ func (t *Tracker) AfterLoss(f Findings) Plan {
 	case !o.single():
 		return Plan{Reason: "several requests were open, or a part of one"}
 	case !ends: // clients take it for granted that BEGIN has opened a block
-		doomed := !outside || t.gate.inBlock || firstOf(commands) == sqltext.Begin
-		return Plan{Action: Fail, Doomed: doomed, Attempted: !doomed}
+		failed := !outside || t.gate.inBlock || firstOf(commands) == sqltext.Begin
+		return Plan{Action: Fail, FailedBlock: failed, Attempted: !failed}
 	case !plainEnd:
 		return Plan{Absent: !inner, Reason: "its request ends a transaction and does more"}
 	case only == sqltext.Rollback:
@@ -181,17 +180,18 @@ func XidOf(id string) uint64 {
 // Conclude forgets the lost server, and carries a plan out that does not end the session. It returns the
 // rest of the open request's answer, for the client.
 func (t *Tracker) Conclude(p Plan) (answer []byte) {
-	untold := p.Action == Continue && (t.status != Failed || t.doom.untold)
-	t.id, t.unmuted, t.gate, t.loss = "", false, gate{inBlock: p.Doomed}, loss{}
-	t.down.struck, t.doom = false, doom{}
+	untold := p.Action == Continue && (t.status != Failed || t.lostBlock.untold)
+	t.id, t.unmuted, t.gate, t.loss = "", false, gate{inBlock: p.FailedBlock}, loss{}
+	t.down.struck, t.lostBlock = false, lostBlock{}
 	t.Moved()
+	t.table.DropPortals()
 	say := func(kind byte, body ...byte) {
 		answer = append(answer, pgwire.Frame(kind, body)...)
 		t.answer(kind, body, true)
 	}
 	status := byte(Idle)
-	if p.Doomed {
-		status, t.doom = Failed, doom{active: true, untold: untold}
+	if p.FailedBlock {
+		status, t.lostBlock = Failed, lostBlock{active: true, untold: untold}
 	}
 	switch p.Action {
 	case Fail:
@@ -230,14 +230,14 @@ func (t *Tracker) Conclude(p Plan) (answer []byte) {
 // cancelled since, or a statement had to be deferred, it returns the request's failure for the client
 // instead. ok is false if neither is possible.
 func (t *Tracker) Resend() (request, answer []byte, ok bool) {
-	if !t.mayBeCancelled() && len(t.deferred.statements) == 0 {
+	if !t.mayBeCancelled() && !t.hasDeferred() {
 		t.open.resent = true
 		return bytes.Clone(t.open.bytes), nil, true
 	}
 	if !t.open.single() {
 		return nil, nil, false
 	}
-	commands, _ := t.openCommands()
+	commands, _ := t.open.commands()
 	begins := firstOf(commands) == sqltext.Begin && !slices.ContainsFunc(commands, sqltext.Command.Ends)
 	if begins {
 		return nil, nil, false // the next server has no failed block

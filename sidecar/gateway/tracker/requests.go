@@ -4,29 +4,24 @@ import (
 	"slices"
 
 	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/prepared"
 )
 
 // request is a message of the client that the server has not finished.
 type request struct {
-	kind     byte
-	unnamed  bool // it is about the unnamed statement
-	own      bool // the gateway has sent it, and the client gets no answer but an error
-	rollback bool // see doomed
+	kind         byte
+	own          bool // the gateway has sent it, and the client gets no answer but an error
+	rollback     bool // see lostBlock.sent
+	bindsUnnamed bool // it is a Bind of the unnamed statement
 
-	number    uint64  // counted from 1 in each session
-	end       uint64  // requests.bytes with it
-	statement uint64  // the digest of the named statement that it is about; 0: none
-	verdict   *[]byte // of the Screen; nil: it had none
-	effects
-}
+	number  uint64          // counted from 1 in each session
+	end     uint64          // requests.bytes with it
+	target  prepared.Target // of a Parse, a Bind, a Describe or an Execute
+	verdict *[]byte         // of the Screen; nil: it had none
 
-// effects are what follow needs of a request.
-type effects struct {
-	parsed *Statement     // that a Parse creates, for the journal
-	steps  []sqltext.Step // of a Query or a Parse
-	portal uint64         // the digest of that of a Bind or an Execute
-	runs   uint64         // the digest of the statement of a Bind,
-	values []byte         // and the rest of its body, if that may be needed
+	// These are used only with Options.Keeps.
+	steps  []sqltext.Step // of a Query
+	values []byte         // the body of a Bind after its names, if that may be needed
 }
 
 // requestsMax bounds the queue. Backlogged stops a client long before.
@@ -81,8 +76,8 @@ func endsCopy(kind byte) bool { return kind == copyDone || kind == copyFail }
 // endsRequest reports whether the server answers a message with ReadyForQuery.
 func endsRequest(kind byte) bool { return kind == syncMessage || kind == query || kind == functionCall }
 
-// push takes a whole message of the client.
-func (q *requests) push(kind byte, unnamed bool) {
+// push takes a whole message of the client, and returns its number; 0: the server will not answer it.
+func (q *requests) push(kind byte) (number uint64) {
 	switch {
 	case kind == flush || kind == copyData || kind == terminate || q.unmatched:
 	case q.copying && kind == syncMessage:
@@ -95,8 +90,10 @@ func (q *requests) push(kind byte, unnamed bool) {
 		q.unmatched = true
 	default:
 		q.sent++
-		q.queue = append(q.queue, request{kind: kind, unnamed: unnamed, number: q.sent, end: q.bytes})
+		q.queue = append(q.queue, request{kind: kind, number: q.sent, end: q.bytes})
+		return q.sent
 	}
+	return 0
 }
 
 // answer takes the type of a message of the server, and returns the request that it has finished or
@@ -200,8 +197,8 @@ type Requests struct{ q requests }
 // Next returns the number of the next such message.
 func (r *Requests) Next() uint64 { return r.q.sent + 1 }
 
-// Sent takes the type of a message that the server gets.
-func (r *Requests) Sent(kind byte) { r.q.push(kind, false) }
+// Sent takes the type of a message that the server gets, and returns its number; 0: the server will not answer it.
+func (r *Requests) Sent(kind byte) uint64 { return r.q.push(kind) }
 
 // Received takes the type of a message of the server, and returns the number of the one that it has finished or failed; 0: none.
 func (r *Requests) Received(kind byte) uint64 { return r.q.answer(kind).number }

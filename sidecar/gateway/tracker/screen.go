@@ -1,10 +1,10 @@
 package tracker
 
 import (
-	"bytes"
 	"slices"
 
 	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/prepared"
 	"quorate/sidecar/postgres/pgwire"
 )
 
@@ -17,6 +17,9 @@ var (
 	failingExecute = pgwire.Frame(execute, []byte("the gateway has refused a statement\x00\x00\x00\x00\x00"))
 )
 
+var forgottenError = pgwire.Frame(errorResponse, []byte("SERROR\x00VERROR\x00C54000\x00Mthe session has too many prepared statements\x00"+
+	"DThe gateway has forgotten some that this region must refuse, and this may be one of them.\x00HRun DEALLOCATE ALL, or connect again.\x00\x00"))
+
 // Screen says which statements the session's server must not run. Its methods are called within Sent.
 type Screen interface {
 	// OnlyWords reports whether a statement passes unless it has NOTIFY, pg_notify or xmin.
@@ -25,49 +28,40 @@ type Screen interface {
 	Judge([]sqltext.Work) []byte
 }
 
-// screening is what the tracker knows for that.
-type screening struct {
-	refused  []byte // the error for the last message of the client, until Refuse
-	replaces int    // the size of that message if it is a Query; 0: it is a Bind
+// refusal is what the client gets for its last message, until Refuse.
+type refusal struct {
+	message  []byte // an ErrorResponse; nil: the message is not refused
+	replaces int    // the size of the client's message if it is a Query; 0: it is a Bind
 }
 
 // UseScreen makes Refuse and ChoseLevel work.
-func (t *Tracker) UseScreen(screen Screen) {
-	t.statements = knownStatements{screen: screen, prepared: map[sqltext.Name]preparedUse{}}
-}
+func (t *Tracker) UseScreen(screen Screen) { t.screen = screen }
 
-// referencesIn returns those of the last statement that may matter. lasts says that it may be kept for long.
-func (s *knownStatements) referencesIn(text []byte, lasts bool) (all []sqltext.Work) {
-	if s.screen == nil || !lasts && !s.words.screened && s.screen.OnlyWords() {
+// objection returns what the Screen says to a statement and the statements that it executes. The statement may be nil.
+func (t *Tracker) objection(s *statement) []byte {
+	if s == nil || s.analysis != nil && !s.analysis.Words().Screened && t.screen.OnlyWords() {
 		return nil
 	}
-	for _, work := range sqltext.Analyze(string(text), false).Works() {
+	var all []sqltext.Work
+	for _, work := range s.allWorks() {
 		if all = append(all, work); work.Executes != 0 {
-			all = append(all, s.prepared[work.Executes].references...)
+			all = append(all, prepared.Newest(t.table.Candidates(prepared.Target{Name: work.Executes})).allWorks()...)
 		}
 	}
-	return all
+	return t.screen.Judge(all)
 }
 
-// screen takes a whole message of the client that the server will answer.
-func (t *Tracker) screen(kind byte, body []byte) {
-	s := &t.statements
-	first, rest, _ := bytes.Cut(body, []byte{0})
-	var references []sqltext.Work
-	switch kind {
-	case query:
-		references = s.referencesIn(first, false)
-	case bind:
-		name, _, _ := bytes.Cut(rest, []byte{0})
-		references = s.prepared[sqltext.PreparedOf(string(name))].references
+// judge takes the statement of a Query or a Bind that the server will answer; nil: the table lacks it. A prepared statement is judged
+// whenever it runs, because the session's region may have ceased to lead, or a view may have been replaced.
+func (t *Tracker) judge(kind byte, s *statement) {
+	message := t.objection(s)
+	if message == nil && t.table.Forgotten()&objectionable != 0 && (s == nil || s.analysis != nil && s.analysis.Words().Executes) {
+		message = forgottenError
 	}
-	if len(references) == 0 {
-		return
-	}
-	switch message := s.screen.Judge(references); {
+	switch {
 	case message == nil:
 	case message[0] != errorResponse:
-		t.requests.last().verdict = &message
+		t.requests.last().verdict = new(message)
 	default:
 		t.refuse(kind, message)
 	}
@@ -75,29 +69,29 @@ func (t *Tracker) screen(kind byte, body []byte) {
 
 // refuse has the last message, a Query or a Bind, fail with an ErrorResponse.
 func (t *Tracker) refuse(kind byte, message []byte) {
-	if t.screening = (screening{refused: message}); kind == query {
-		t.screening.replaces = pgwire.MessageBytes(t.up.header[:])
+	if t.refusal = (refusal{message: message}); kind == query {
+		t.refusal.replaces = pgwire.MessageBytes(t.up.header[:])
 	}
 	t.open.spilt = true // the next leader would run what the client has sent
 }
 
 // Refuse takes the bytes that Sent has just taken, and returns what the server is to get instead.
 func (t *Tracker) Refuse(sent []byte) []byte {
-	s := t.screening
-	if s.refused == nil {
+	s := t.refusal
+	if s.message == nil {
 		return sent
 	}
-	t.screening = screening{}
+	t.refusal = refusal{}
 	switch {
 	case s.replaces == 0:
-		t.requests.push(execute, false)
+		t.requests.push(execute)
 		sent = slices.Concat(sent, failingExecute)
 	case s.replaces <= len(sent):
 		sent = slices.Concat(sent[:len(sent)-s.replaces], failingQuery)
 	default: // The server has the beginning already. It fails a text that lacks its terminator.
 		sent = slices.Concat(sent[:len(sent)-1], []byte{' '})
 	}
-	t.requests.last().verdict = &s.refused
+	t.requests.last().verdict = &s.message
 	return sent
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"quorate/replication/sqlnotice"
+	"quorate/replication/sqltext"
 	"quorate/sidecar/postgres/pgwire"
 )
 
@@ -36,7 +37,6 @@ type outbound struct {
 
 	away        bool   // see Detach
 	failed      bool   // the last message was an error
-	errors      uint64 // so far
 	struck      bool   // the server has said that it ends the session in the middle of a COMMIT
 	discarded   bool   // the last command was DISCARD ALL,
 	discardedBy uint64 // in this request
@@ -95,10 +95,10 @@ func (t *Tracker) Received(b []byte) (pass, rest []byte, e Event) {
 		whole := len(message) >= size
 		drop = drop || whole && t.withholds(kind, message[:size])
 		var instead []byte
-		if t.doom.active && !drop && whole {
-			instead = t.doom.reword(t.requests.head(), message[:size])
+		if t.lostBlock.active && !drop && whole {
+			instead = t.lostBlock.reword(t.requests.head(), message[:size])
 		}
-		if (t.statements.screen != nil || t.guard != nil) && !drop && whole && instead == nil {
+		if (t.screen != nil || t.guard != nil) && !drop && whole && instead == nil {
 			instead = t.screened(message[:size])
 		}
 		if !drop {
@@ -158,23 +158,17 @@ func (t *Tracker) notice(body []byte) (own bool) {
 // answer takes a message that the client gets.
 func (t *Tracker) answer(kind byte, body []byte, whole bool) {
 	out := &t.down
-	if out.failed = kind == errorResponse; out.failed {
-		out.errors++
-	}
-	if kind == parameterDescription && t.requests.head().unnamed {
-		t.unnamed.ownTypes = !whole || ownParameters(body)
-	}
+	out.failed = kind == errorResponse
+	head := t.requests.head()
 	if kind == commandComplete {
-		out.discardedBy = t.requests.head().number
-	}
-	if t.options.Keeps {
-		t.memory.changed = t.memory.journal.heard(t.requests.head(), kind, body, whole) || t.memory.changed
-		t.follow(t.requests.head(), kind, body)
-		defer t.heardOpen(kind)
+		out.discardedBy = head.number
 	}
 	done := t.requests.answer(kind)
-	t.unnamed.finished(done, out.failed)
-	t.descriptions.finished(done, kind, body, whole)
+	t.heardOfStatements(&head, done.kind != 0, kind, body, whole)
+	if t.options.Keeps {
+		t.follow(&head, kind, body)
+		defer t.heardOpen(kind)
+	}
 	if t.gate.passed(kind, body) {
 		if t.options.Keeps && t.loss.running {
 			t.commits.end(t.loss.announced)
@@ -182,7 +176,7 @@ func (t *Tracker) answer(kind byte, body []byte, whole bool) {
 		t.id, t.unmuted, t.loss.running = "", false, false
 	}
 	t.commits.heard(kind, body, t.Due())
-	t.statements.choice.heard(kind, body, t.Due())
+	t.choice.heard(kind, body, t.Due())
 	switch kind {
 	case readyForQuery:
 		t.status, out.struck = body[0], false
@@ -262,3 +256,33 @@ func (t *Tracker) Terminated() bool { return t.down.struck }
 
 // Discarded reports whether the last command that succeeded was DISCARD ALL, and no error followed.
 func (t *Tracker) Discarded() bool { return t.down.discarded }
+
+// Warner makes the warnings for commands that change only the server on which they run. Its methods are called
+// within Sent and Received.
+type Warner interface {
+	// OwnRole reports whether each server keeps its own password of a role. The empty name stands for the session's.
+	OwnRole(name string) bool
+	// Warning returns the message that the client gets before a command's tag; nil: none. ownPassword says that the
+	// client's last statement with ALTER sets the password of such a role.
+	Warning(tag []byte, ownPassword bool) []byte
+}
+
+// altered takes the text of a statement that has the word ALTER. The result outlasts the request, because the
+// statement may only be prepared. In a pipeline an earlier statement may not have run yet.
+func (t *Tracker) altered(text string) {
+	if w := t.options.Warner; w != nil {
+		t.ownPassword = t.ownPassword && t.Due() || slices.ContainsFunc(sqltext.PasswordsSet(text), w.OwnRole)
+	}
+}
+
+// warned returns a CommandComplete with a warning before it; nil: it needs none.
+func (t *Tracker) warned(message []byte) []byte {
+	if t.options.Warner == nil {
+		return nil
+	}
+	warning := t.options.Warner.Warning(bytes.TrimSuffix(message[headerBytes:], []byte{0}), t.ownPassword)
+	if warning == nil {
+		return nil
+	}
+	return append(warning, message...)
+}

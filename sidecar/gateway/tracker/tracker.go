@@ -2,6 +2,7 @@ package tracker
 
 import (
 	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/prepared"
 	"quorate/sidecar/postgres/pgwire"
 )
 
@@ -63,8 +64,7 @@ type Options struct {
 	ClusterSlots bool
 	// Wrapped says that its database has wrappers in place of built-in functions.
 	Wrapped bool
-	// Watched names a setting that the gateway obeys. Sent stops before a request if it may have
-	// changed.
+	// Watched is quorate.read if the gateway obeys that setting. Sent stops before a request if it may have changed.
 	Watched string
 	// ChangesWatched reports whether a session that writes may have changed that setting by one of these calls. It may be nil.
 	ChangesWatched func(*sqltext.Calls) bool
@@ -102,28 +102,30 @@ type Tracker struct {
 	id, lastID string // of the running transaction once it has written, and of the last one that did
 	unmuted    bool   // see Unmuted
 
-	unnamed      unnamed
-	descriptions descriptions
-	deferred     deferred
-	usage        Usage
-	defaults     defaults
-	types        lookUps
-	turn         turn
-	watch        watch
-	statements   knownStatements
-	screening    screening
-	guard        Guard // nil: there is none
+	table  prepared.Table[*statement]
+	hidden prepared.Traits // of the statements that PREPARE may have made
+	cache  analysisCache
+
+	deferred deferred
+	usage    Usage
+	defaults defaults
+	types    lookUps
+	turn     turn
+	watch    watch
+	choice   levelChoice
+	screen   Screen // nil: there is none
+	guard    Guard  // nil: there is none
+	refusal  refusal
 
 	withdrawn withdrawn
 
 	// These are used only with Options.Keeps.
-	memory memory
-	open   open
-	loss   loss
-	doom   doom
-	stakes stakes
-
-	commits commits
+	memory    memory
+	open      open
+	loss      loss
+	lostBlock lostBlock
+	namedLock bool // see namesLock; by a statement since the session was last idle
+	commits   commits
 }
 
 // New returns the tracker of a session that has just logged in.
@@ -150,7 +152,7 @@ func (t *Tracker) Settled() bool { return t.Quiet() && !t.up.gone && t.status !=
 
 // Idle reports whether the session could go on with another server that is given its state.
 func (t *Tracker) Idle() bool {
-	return t.Settled() && t.status == Idle && !t.unnamed.bound() && t.deferred.step == notBegun
+	return t.Settled() && t.status == Idle && !t.needsItsServer() && t.deferred.step == notBegun
 }
 
 // Transaction returns the id of the running transaction; empty: it has not written.
@@ -168,39 +170,60 @@ func (t *Tracker) InDoubt() string {
 	return t.id
 }
 
-// unnamed is the unnamed prepared statement, which PostgreSQL does not list.
-type unnamed struct {
-	parse  []byte // the body of the last Parse of it, if that is not too long,
-	number uint64 // and its request
-
-	exists   uint64 // the request that made the one that the server has; 0: it has none
-	unused   bool   // the client has not bound it yet
-	ownTypes bool   // it takes types of the database, and the client was told their numbers
+// Limits says which of the usual assumptions do not hold for the session's server, because it has failed a probe.
+type Limits struct {
+	// Roles says that commands on roles cannot be replicated from there: see RolesRefused.
+	Roles bool
+	// CancelWarning says that the warning about a cancelled wait cannot be told from other warnings.
+	CancelWarning bool
+	// Moves says that the session's custom settings cannot be found, so that it must not move.
+	Moves bool
 }
 
-// bound reports whether the client is about to use a statement that cannot be prepared elsewhere.
-func (u *unnamed) bound() bool {
-	return u.exists != 0 && u.unused && (u.exists != u.number || u.ownTypes)
-}
+// SetLimits takes what is known of the server that the session is with from now on.
+func (t *Tracker) SetLimits(limits Limits) { t.limits = limits }
 
-// finished takes a request that the server has finished or failed.
-func (u *unnamed) finished(r request, failed bool) {
+// Limits returns what SetLimits was given.
+func (t *Tracker) Limits() Limits { return t.limits }
+
+// Ending says why a session must end before its server gets what the client has sent last.
+type Ending int
+
+// The endings.
+const (
+	// GoesOn: it need not.
+	GoesOn Ending = iota
+	// TypesMoved: the client looks types up whose numbers have changed since it was told of them.
+	TypesMoved
+	// SlotStays: it creates a replication slot that would stay behind at a change of leader.
+	SlotStays
+	// CalledByNumber: it calls a built-in function by its OID, past the wrapper that replicates the effect.
+	CalledByNumber
+	// CancelledInPart: CatchUp has left the server's transaction in another state than the client was told.
+	CancelledInPart
+	// TransactionLost: after the loss of its transaction it sends what a failed COMMIT would skip, or chains a transaction
+	// to one that the server does not know.
+	TransactionLost
+	// RolesRefused: it changes roles, which its server cannot replicate.
+	RolesRefused
+)
+
+// Ending returns the first reason that holds. justMoved says that the session has changed its server so recently that
+// any driver may still look up the types of an earlier result.
+func (t *Tracker) Ending(justMoved bool) Ending {
 	switch {
-	case !r.unnamed:
-	case r.kind == parse && !failed:
-		u.exists, u.unused, u.ownTypes = r.number, true, false
-	case r.kind == bind:
-		u.unused = false
-	case r.kind == parse, r.kind == closeObject, r.kind == query:
-		u.exists = 0
+	case t.types.lately && t.renumbered && (t.types.keeps || justMoved):
+		return TypesMoved
+	case t.options.Writes && t.usage.CreatesSlot && !t.options.ClusterSlots:
+		return SlotStays
+	case t.callsUnwrapped && t.options.Wrapped:
+		return CalledByNumber
+	case t.withdrawn.diverged:
+		return CancelledInPart
+	case t.lostBlock.tangled:
+		return TransactionLost
+	case t.refused:
+		return RolesRefused
 	}
-}
-
-// Unnamed returns the body of the Parse message of the server's unnamed statement, if the client has yet
-// to use that; otherwise nil.
-func (t *Tracker) Unnamed() []byte {
-	if u := &t.unnamed; u.exists != 0 && u.exists == u.number && u.unused {
-		return append([]byte(nil), u.parse...)
-	}
-	return nil
+	return GoesOn
 }

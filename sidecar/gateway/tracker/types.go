@@ -8,34 +8,23 @@ import (
 	"slices"
 )
 
-// Types that a database defines have other numbers in each region. A client that knows such a
-// number cannot go on elsewhere.
+// Most types that a database defines have the same OID in all regions, but the row types of tables and views may not, nor may
+// types that are older than release 0.3. A client that has learned such an OID cannot go on where the type has another one.
 
 // FirstOwnOID is the lowest number of what is not PostgreSQL's own.
 const FirstOwnOID = 16384
 
 // ownTypes reports whether a description of rows names types that the database defines.
 func ownTypes(description []byte) bool {
-	const fixed = 18 // bytes of a column after its name
 	for b := description[min(2, len(description)):]; len(b) > 0; {
 		end := bytes.IndexByte(b, 0) + 1
-		if end == 0 || len(b) < end+fixed {
+		if end == 0 || len(b) < end+columnBytes {
 			return true // malformed
 		}
-		if binary.BigEndian.Uint32(b[end+6:]) >= FirstOwnOID {
+		if binary.BigEndian.Uint32(b[end+typeAt:]) >= FirstOwnOID {
 			return true
 		}
-		b = b[end+fixed:]
-	}
-	return false
-}
-
-// ownParameters is ownTypes for a description of parameters.
-func ownParameters(description []byte) bool {
-	for b := description[min(2, len(description)):]; len(b) >= 4; b = b[4:] {
-		if binary.BigEndian.Uint32(b) >= FirstOwnOID {
-			return true
-		}
+		b = b[end+columnBytes:]
 	}
 	return false
 }
@@ -61,57 +50,26 @@ func (t *Tracker) Renumbered() { t.types.lately, t.renumbered, t.memory.changed 
 type lookUps struct {
 	told, keeps, lately bool // see KnownTypes; the client has described statements; it has looked types up since Renumbered
 
-	open     bool            // answers may be on their way
-	prepared map[string]bool // the statements that look types up, by name; "" is the unnamed one
-	numbers  map[uint32]bool
-	all      bool // there are too many, or they cannot be followed
+	open    bool // answers may be on their way
+	numbers map[uint32]bool
+	all     bool // there are too many, or they cannot be followed
 }
 
-const (
-	preparedMax = 64
-	learnedMax  = 256 // numbers
-)
+// learnedMax bounds the numbers.
+const learnedMax = 256
 
 // lookUpWords are in the statements by which drivers look types up, as they write them.
 var lookUpWords = [][]byte{[]byte("pg_type"), []byte("PG_TYPE"), []byte("regtype"), []byte("format_type")}
 
-// looksUp reports whether a statement looks types up, and notes it.
-func (l *lookUps) looksUp(text []byte) bool {
+// statement is the part of classify that concerns types.
+func (l *lookUps) statement(s *statement, text []byte) {
+	l.keeps, l.all = l.keeps || s.Name != "", l.all || s.cut
 	if !slices.ContainsFunc(lookUpWords, func(word []byte) bool { return bytes.Contains(text, word) }) {
-		return false
-	}
-	l.lately = true
-	if text = bytes.ToLower(text); bytes.Contains(text, []byte("declare")) || bytes.Contains(text, []byte("prepare")) {
-		l.all = true // other statements get the answer
-	}
-	return true
-}
-
-func (l *lookUps) query(text []byte, cut bool) {
-	l.open = l.looksUp(text) || l.open
-	l.all = l.all || cut
-}
-
-func (l *lookUps) parse(name, text []byte, cut bool) {
-	l.keeps, l.all = l.keeps || len(name) > 0, l.all || cut
-	delete(l.prepared, string(name)) // it was another one
-	if !l.looksUp(text) || l.all {
 		return
 	}
-	if l.prepared == nil {
-		l.prepared = map[string]bool{}
-	}
-	l.prepared[string(name)] = true
-	l.all = len(l.prepared) > preparedMax
-}
-
-// bind takes the name of the statement that is bound, unless that is too long.
-func (l *lookUps) bind(name []byte, whole bool) {
-	switch {
-	case whole && l.prepared[string(name)]:
-		l.lately, l.open = true, true
-	case !whole && len(l.prepared) > 0:
-		l.lately, l.all = true, true
+	s.traits, l.lately = s.traits|looksUpTypes, true
+	if text = bytes.ToLower(text); bytes.Contains(text, []byte("declare")) || bytes.Contains(text, []byte("prepare")) {
+		l.all = true // other statements get the answer
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/prepared"
 )
 
 const (
@@ -42,98 +43,36 @@ type Usage struct {
 	// RunsProgram says that a statement may have had COPY run a program.
 	RunsProgram bool
 
-	setters          setters
 	mayChangeWatched bool
 	setsDefault      bool // a statement may have set one of keptDefaults
 	weakens          bool // a statement has named one of Weakening
 	mayMute          bool // a statement of the running transaction, or one ahead of it, may change client_min_messages
-	mutesAgain       bool // the client has prepared one, and may run it at any time
 }
 
 // Usage returns what the client's statements may have done so far. It changes with the next call of Sent.
 func (t *Tracker) Usage() *Usage { return &t.usage }
 
-// wordMax is longer than the words that are looked for.
-const wordMax = 40
-
-// statement takes the text of a statement, which may be cut off, or be prepared under a name unless that is nil.
-// It reports whether the text has the word ALTER, and whether it may name the setting watched.
-func (u *Usage) statement(text []byte, cut bool, name []byte, watched string, listens *listenWords, watches *watchWords) (alters, names bool) {
-	named := len(name) > 0
-	mutes, prepares := false, false
-	sets, namesDefault, writes := false, false, false
-	reads, calls := false, false // the text has to be read as SQL; it may call a routine of the database
-	sqltext.EachWord(text, func(word []byte, end int) {
-		call := mayBeCall(text[end:])
-		var folded [wordMax]byte
-		n := copy(folded[:], word)
-		for i, c := range folded[:n] {
-			if c >= 'A' && c <= 'Z' {
-				folded[i] = c | 0x20
-			}
-		}
-		listens.see(folded[:n], word, text[:end-len(word)], call)
-		watches.see(folded[:n])
-		writes = writes || sqltext.BeginsWrite(string(folded[:n]))
-		switch string(folded[:n]) {
-		case "set", "set_config":
-			reads, sets = true, true
-		case "reset", "show", "setseed", "current_setting", "load", "query_to_xml", "query_to_xml_and_xmlschema", "ts_stat", "ts_rewrite":
-			reads = true
-		case "do":
-			reads, calls = true, true
-		case muteSetting:
-			mutes = true
-		case "synchronous_commit", "session_replication_role":
-			u.weakens = true
-		case "execute":
-			u.Lasting = u.Lasting || len(u.setters.named) > 0 // with arguments that no Bind shows
-		case "alter":
-			alters = true
-		case "prepare":
-			prepares = true
-		case "program":
-			u.RunsProgram = u.RunsProgram || sqltext.MayRunProgram(text)
-		case "listen":
-			u.NamesListen = true
-		case "timezone", "zone", "datestyle", "intervalstyle", "standard_conforming_strings", "client_encoding", "names":
-			namesDefault = true
-		case "u":
-			reads = reads || bytes.HasPrefix(text[end:], []byte("&"))
-		case "create_replication_slot":
-			u.CreatesSlot = u.CreatesSlot || createsSlot(text)
-		default:
-			reads = reads || bytes.HasSuffix(folded[:n], []byte("_replication_slot"))
-			calls = calls || watched != "" && call && !builtIn[string(folded[:n])]
-		}
-	})
-	u.mayMute, u.mutesAgain = u.mayMute || mutes, u.mutesAgain || mutes && (prepares || named)
-	u.setsDefault = u.setsDefault || namesDefault && sets
-	if writes || reads || bytes.ContainsAny(text, "(.") {
-		sqltext.EachCall(string(text), u.Calls.Add)
-	}
-	var e sqltext.Effects
-	switch {
-	case cut:
+// statement takes a new statement with its words, and returns its effects. parsed says that a Parse has it.
+func (u *Usage) statement(s *statement, words sqltext.Words, parsed bool) (e sqltext.Effects) {
+	s.mark(mutes, words.NamesMute)
+	u.mayMute, u.weakens = u.mayMute || words.NamesMute, u.weakens || words.NamesCommit
+	u.NamesListen, u.RunsProgram = u.NamesListen || words.NamesListen, u.RunsProgram || words.RunsProgram
+	u.setsDefault = u.setsDefault || words.NamesDefault && words.Sets
+	s.analysis.EachCall(u.Calls.Add)
+	if s.cut {
 		u.unreadable()
-	case reads && name == nil:
-		e = sqltext.Statement(string(text))
-	case reads:
-		e = sqltext.Prepared(string(text))
+		return e
 	}
+	e = s.analysis.Effects()
+	s.mark(namesSetting, parsed && len(e.Parameters) > 0)
 	u.add(e)
-	if name != nil {
-		u.parsed(name, e.Parameters)
-	}
-	u.mayChangeWatched = u.mayChangeWatched || watched != "" && (calls || u.Computed || reads && slices.Contains(u.Names, watched))
-	return alters, cut || slices.Contains(e.Names, watched)
+	return e
 }
 
-// bound takes what a Bind runs: its parameters, or the text of the unnamed statement.
-func (u *Usage) bound(b []byte, cut bool) {
-	b = bytes.ToLower(b)
-	u.mayMute = u.mayMute || cut || bytes.Contains(b, []byte(muteSetting))
-	u.weakens = u.weakens || slices.ContainsFunc(Weakening, func(name string) bool { return bytes.Contains(b, []byte(name)) })
+// boundValues takes the body of a Bind in lower case, whose values may be names of settings.
+func (u *Usage) boundValues(lower []byte, cut bool) {
+	u.mayMute = u.mayMute || cut || bytes.Contains(lower, []byte(muteSetting))
+	u.weakens = u.weakens || slices.ContainsFunc(Weakening, func(name string) bool { return bytes.Contains(lower, []byte(name)) })
 }
 
 // reencoded notes that the client has changed its encoding. Names that were sent before mean nothing in it.
@@ -181,25 +120,6 @@ func (u *Usage) fastPath(body []byte) {
 	}
 }
 
-// mayBeCall reports whether a word that the text follows may be the name of a function in a call.
-func mayBeCall(after []byte) bool {
-	after = bytes.TrimLeft(after, "$\" \t\r\n\f\v")
-	return len(after) > 0 && (after[0] == '(' || after[0] >= 0x80) || bytes.HasPrefix(after, []byte("/*")) || bytes.HasPrefix(after, []byte("--"))
-}
-
-// builtIn are keywords and functions of PostgreSQL that often stand before a parenthesis and change no
-// setting. One that is missing here costs a question to the server for each request.
-var builtIn = func() map[string]bool {
-	all := map[string]bool{}
-	for word := range strings.FieldsSeq(`all and any array as between by case cast coalesce distinct else except exists extract filter from
-		greatest group having in intersect join lateral least limit not nullif offset on or over row select then union using values when where
-		abs array_agg avg char concat count date_trunc decimal generate_series json_agg json_build_object jsonb_agg jsonb_build_object length
-		lower max min now numeric rank round row_number string_agg substring sum timestamp to_char trim unnest upper varchar`) {
-		all[word] = true
-	}
-	return all
-}()
-
 // slotCommand is the command of the replication protocol that creates a slot.
 var slotCommand = regexp.MustCompile(`^\s*(?i:CREATE_REPLICATION_SLOT)\s*("(?:[^"]|"")*"|\w+)\s*(\w*)`)
 
@@ -209,6 +129,94 @@ var tableSync = regexp.MustCompile(`^"?pg_\d+_sync_\d+_`)
 
 // createsSlot reports whether a command of the replication protocol creates a lasting slot.
 func createsSlot(command []byte) bool {
+	const begins = "create_r" // this spares other texts the regular expression
+	if text := bytes.TrimSpace(command); len(text) < len(begins) || !bytes.EqualFold(text[:len(begins)], []byte(begins)) {
+		return false
+	}
 	m := slotCommand.FindSubmatch(command)
 	return m != nil && !tableSync.Match(m[1]) && !bytes.EqualFold(m[2], []byte("TEMPORARY"))
+}
+
+// boundNames takes the values of a Bind, and the numbers of the parameters that are names of lasting settings.
+func (u *Usage) boundNames(parameters []int, values []byte) {
+	for _, n := range parameters {
+		value, ok := boundValue(values, n)
+		switch setting := string(value); {
+		case !ok || sqltext.IsHidden(setting):
+			u.Lasting = true
+		case sqltext.IsCustom(setting):
+			u.add(sqltext.Effects{Names: []string{sqltext.Lower(setting)}, Sets: true})
+		}
+	}
+}
+
+// boundValue returns parameter n of a Bind message that begins with its format codes. A text is the same in
+// both formats. NULL is nil.
+func boundValue(b []byte, n int) (value []byte, ok bool) {
+	if len(b) < 2 {
+		return nil, false
+	}
+	formats := 2 + 2*int(binary.BigEndian.Uint16(b))
+	if len(b) < formats+2 || n > int(binary.BigEndian.Uint16(b[formats:])) {
+		return nil, false
+	}
+	for b = b[formats+2:]; n > 0; n-- {
+		if len(b) < 4 {
+			return nil, false
+		}
+		switch length := int(int32(binary.BigEndian.Uint32(b))); {
+		case length > len(b)-4:
+			return nil, false
+		case length < 0:
+			value, b = nil, b[4:]
+		default:
+			value, b = b[4:4+length], b[4+length:]
+		}
+	}
+	return value, true
+}
+
+// discardedAll takes the ReadyForQuery after DISCARD ALL, which has reset all settings and dropped all named
+// statements. That counts only if the client has sent nothing since, and no unnamed statement is left over.
+func (t *Tracker) discardedAll() {
+	unnamed := t.table.Confirmed(prepared.Target{})
+	leftOver := unnamed != nil && !strings.HasPrefix(sqltext.Lower(unnamed.Text), "discard all")
+	if !t.Due() && t.up.between() && !leftOver && t.requests.sent <= t.down.discardedBy+1 {
+		t.usage.Lasting = t.usage.Loads
+	}
+}
+
+// setConfigSearch finds the word set_config in a stream, in any case.
+type setConfigSearch struct{ matched int }
+
+func (s *setConfigSearch) in(b []byte) (found bool) {
+	const word = "set_config"
+	if len(b) > 2*len(word) && bytes.IndexByte(b, '_') < 0 { // only its ends can have a part of the word
+		return s.in(b[:len(word)]) || s.in([]byte{0}) || s.in(b[len(b)-len(word):])
+	}
+	for _, c := range b {
+		if c >= 'A' && c <= 'Z' {
+			c |= 0x20
+		}
+		if c != word[s.matched] {
+			s.matched = 0 // the first letter occurs only once in the word
+		}
+		if c == word[s.matched] {
+			s.matched++
+		}
+		if s.matched == len(word) {
+			s.matched, found = 0, true
+		}
+	}
+	return found
+}
+
+// unwrapped are the fixed OIDs of the built-in functions that write large objects and logical messages. In
+// the replicated database, wrappers have their names: see quorate.wrappers. lo_open is left out, because it
+// writes nothing.
+var unwrapped = []uint32{715, 764, 767, 955, 957, 964, 1004, 3172, 3457, 3460, 3577, 3578}
+
+// isUnwrapped reports whether the body of a FunctionCall names one of these.
+func isUnwrapped(body []byte) bool {
+	return len(body) >= 4 && slices.Contains(unwrapped, binary.BigEndian.Uint32(body))
 }

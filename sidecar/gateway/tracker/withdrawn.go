@@ -4,6 +4,7 @@ import (
 	"bytes"
 
 	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/prepared"
 	"quorate/sidecar/postgres/pgwire"
 )
 
@@ -44,7 +45,7 @@ type withdrawnRequest struct {
 	bound  sqltext.Command // by its last Bind
 
 	parses    bool            // it has had a Parse,
-	statement uint64          // the last one of a name with this digest,
+	statement prepared.Target // the last one of this name,
 	command   sqltext.Command // and of this command
 }
 
@@ -58,6 +59,7 @@ func (t *Tracker) Partial() bool {
 func (t *Tracker) Withdraw(b []byte) (n int, answer []byte) {
 	w := &t.withdrawn
 	t.deferred.step, t.deferred.checked = notBegun, false
+	t.cache.trim()
 	for n < len(b) && (len(w.message) > 0 || b[n] != terminate) {
 		if missing := headerBytes - len(w.message); missing > 0 {
 			got := min(missing, len(b)-n)
@@ -101,18 +103,18 @@ func (t *Tracker) withdraw(kind byte, body []byte, cut bool) (answer []byte, ove
 	if kind != syncMessage && !r.failed {
 		answer, r.failed = withdrawnError, true
 	}
-	name, rest, _ := bytes.Cut(body, []byte{0})
+	s, _ := t.statementIn(kind, body, cut)
 	switch {
 	case kind == parse:
-		w.unnamed = w.unnamed || len(name) == 0
-		r.parses, r.statement, r.command = true, nameDigest(name), t.firstCommand(parsed(body).Text, cut)
+		w.unnamed = w.unnamed || s.Name == ""
+		r.parses, r.statement, r.command = true, prepared.TargetOf(kind, body), firstCommand(s)
 	case r.runs:
 	case kind == query:
-		r.runs, r.first = true, t.firstCommand(string(name), cut)
-	case kind == bind && r.parses && r.statement == nameDigest(rest):
+		r.runs, r.first = true, firstCommand(s)
+	case kind == bind && r.parses && r.statement == prepared.BoundBy(body):
 		r.bound = r.command
 	case kind == bind:
-		r.bound = t.firstCommand(t.textOf(nameDigest(rest)), false)
+		r.bound = firstCommand(t.table.Confirmed(prepared.BoundBy(body)))
 	case kind == execute:
 		r.runs, r.first = true, r.bound
 	}
@@ -130,13 +132,13 @@ func (t *Tracker) withdraw(kind byte, body []byte, cut bool) (answer []byte, ove
 	return append(bytes.Clone(answer), pgwire.Frame(readyForQuery, []byte{w.status})...), true
 }
 
-// firstCommand returns that of a text. Of one that is cut, it is not known whether it ends a transaction.
-func (t *Tracker) firstCommand(text string, cut bool) sqltext.Command {
-	commands := t.commands(text)
-	if len(commands) == 0 || cut && commands[0].Ends() {
+// firstCommand takes a statement, or nil. If the text is cut, it is not known whether the command ends a transaction.
+func firstCommand(s *statement) sqltext.Command {
+	first := firstOf(s.commands())
+	if first.Ends() && s.cut {
 		return sqltext.Other
 	}
-	return commands[0]
+	return first
 }
 
 // Behind reports whether requests were withdrawn since the server has last answered CatchUp.

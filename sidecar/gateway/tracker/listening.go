@@ -2,7 +2,6 @@ package tracker
 
 import (
 	"bytes"
-	"strings"
 
 	"quorate/replication/sqltext"
 )
@@ -12,9 +11,6 @@ import (
 // If the turn begins at a ReadyForQuery, the client gets that at its end: so a LISTEN that has returned
 // is in force in all regions.
 
-// preparedListensMax bounds the names of prepared statements that may change channels.
-const preparedListensMax = 256
-
 // turn is what the tracker knows for that.
 type turn struct {
 	Doubts
@@ -23,9 +19,9 @@ type turn struct {
 	held   bool // it has one,
 	owed   bool // and the client lacks a ReadyForQuery
 
-	prepared map[string]bool // statements that may change channels
-	always   bool            // any request may
-	named    bool            // the client has prepared a statement that outlasts the next one
+	always  bool   // any request may change channels
+	named   bool   // the client has prepared a statement that outlasts the next one
+	doubted uint64 // an unnamed statement may change channels if its request has at most this number
 
 	listens bool            // the session has channels
 	muted   map[string]bool // those of which the client gets nothing from this server
@@ -38,75 +34,25 @@ type Doubts struct {
 	Late     bool // the client has learned of a commit that may have changed them, and had begun the next transaction
 }
 
-// listenWords is what the words of one statement say about channels.
-type listenWords struct {
-	routines *sqltext.Calls // the words in the names of those that may run LISTEN or UNLISTEN, and of their triggers' tables; nil: there are none
-
-	listen, unlisten mention
-	routine          bool // it may call one of routines
-	do, create       bool
-	writes           bool // so a further word may be a table with a trigger
-	prepare          bool
-}
-
-// mention is where a word stands.
-type mention struct{ anywhere, first bool }
-
-// see takes a word in lower case, the text before it, and whether it may be called.
-func (w *listenWords) see(folded, word, before []byte, call bool) {
-	switch string(folded) {
-	case "listen":
-		w.listen.at(before)
-	case "unlisten":
-		w.unlisten.at(before)
-	case "do":
-		w.do = true
-	case "create":
-		w.create = true
-	case "prepare":
-		w.prepare = true
+// listening is the part of classify that concerns channels.
+func (t *Tracker) listening(s *statement, words sqltext.Words) {
+	u, routine := &t.turn, false
+	if t.options.Listeners != nil {
+		listeners := t.options.Listeners()
+		routine = listeners != nil && s.analysis.MayUse(listeners)
 	}
-	if w.routines == nil || w.routine {
-		return
-	}
-	w.routine = call && w.routines.Has(sqltext.Lower(string(word))) || w.writes && w.routines.Writes(sqltext.Lower(string(word)))
-	w.writes = w.writes || sqltext.BeginsWrite(string(folded))
-}
-
-// at takes the text before the word. A command follows a semicolon or a comment, which may end with its line.
-func (m *mention) at(before []byte) {
-	before = bytes.TrimRight(before, " \t\f\v")
-	m.anywhere, m.first = true, m.first || len(before) == 0 || strings.IndexByte(";/\r\n", before[len(before)-1]) >= 0
-}
-
-// listening takes the words of a statement, which is prepared under a name unless that is nil.
-func (t *Tracker) listening(w *listenWords, name []byte) {
-	u := &t.turn
-	listen := w.routine || w.listen.first || w.listen.anywhere && w.do
-	unlisten := u.listens && (w.unlisten.first || w.unlisten.anywhere && w.do)
-	defines := w.create && (w.routine || w.listen.anywhere || w.unlisten.anywhere)
-	u.Channels, u.Routines = u.Channels || listen || unlisten || defines, u.Routines || defines
-	u.always = u.always || w.routine && w.prepare || len(u.prepared) >= preparedListensMax
-	u.named = u.named || w.prepare || len(name) > 0
-	switch {
-	case name == nil || u.always:
-	case !listen:
-		delete(u.prepared, string(name))
-	case u.prepared == nil:
-		u.prepared = map[string]bool{string(name): true}
-	default:
-		u.prepared[string(name)] = true
-	}
+	defines := words.Creates && (routine || words.NamesListen || words.NamesUnlisten)
+	s.mark(listens, routine || words.Listens)
+	u.Channels, u.Routines = u.Channels || routine || words.Listens || u.listens && words.Unlistens || defines, u.Routines || defines
+	u.always = u.always || routine && words.Prepares
+	u.named = u.named || words.Prepares || s.Name != ""
 }
 
 // DoubtPrepared says that a routine which the client has named has begun to run LISTEN. So may any
 // statement that the client has prepared so far.
 func (t *Tracker) DoubtPrepared() {
 	u := &t.turn
-	if u.always = u.always || u.named; u.prepared == nil {
-		u.prepared = map[string]bool{}
-	}
-	u.prepared[""] = true // until the next Parse replaces it
+	u.always, u.doubted = u.always || u.named, t.requests.sent
 }
 
 // heard takes a message of the server.
