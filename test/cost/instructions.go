@@ -21,6 +21,7 @@ import (
 	"quorate/deploy/sandbox/postgres"
 	"quorate/replication/entry"
 	"quorate/sidecar/gateway/results"
+	"quorate/sidecar/gateway/serverconn"
 )
 
 // gatewaySession has the start-up settings that a gateway gives to a session that it keeps.
@@ -245,7 +246,9 @@ func connect(ctx context.Context, dsn string) (*pgconn.PgConn, error) {
 	}
 	var indifferent atomic.Bool
 	indifferent.Store(true)
-	parts.Conn = new(results.Board).Watch(parts.Conn, entry.NewTag(), nil, &indifferent)
+	handled := serverconn.New(parts.Conn)
+	new(results.Board).Watch(handled, entry.NewTag(), nil, &indifferent)
+	parts.Conn = handled
 	return pgconn.Construct(parts)
 }
 

@@ -37,12 +37,12 @@ func encodingNamed(name string) *clientEncoding {
 }
 
 // noteEncoding takes a message of the server, which reports each change of the encoding.
-func (x *client) noteEncoding(kind byte, body []byte) {
+func (h *handler) noteEncoding(kind byte, body []byte) {
 	if kind != pgwire.ParameterStatus {
 		return
 	}
 	if name, is := bytes.CutPrefix(body, []byte("client_encoding\x00")); is {
-		x.encoding.Store(encodingNamed(string(bytes.TrimRight(name, "\x00"))))
+		h.encoding.Store(encodingNamed(string(bytes.TrimRight(name, "\x00"))))
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"quorate/sidecar/gateway/databasecommand"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/sidecar/gateway/routing"
+	"quorate/sidecar/gateway/serverconn"
 	"quorate/sidecar/host/descriptors"
 	"quorate/sidecar/postgres/admission"
 	"quorate/sidecar/postgres/hba"
@@ -361,11 +362,14 @@ func (a *localAttempt) loginAt(ctx context.Context, address way, proof *routing.
 	b.Greeting = append(b.Greeting, a.target.markers()...)
 	b.Greeting = append(b.Greeting, a.keepalive().Marker()...)
 	if !pgwire.IsReplication(a.request.Parameters) {
-		conn = databasecommand.Watch(conn, b.Greeting, commands{local: a.local, key: b.Key, database: a.target.name, writes: a.request.Writes, replicated: a.target.replicated}.prepare)
-	}
-	if b.tag != 0 {
-		b.routines = a.local.routines(ctx, a.target.id)
-		conn = a.local.results.Watch(conn, b.tag, proof.Key, &b.routines.Indifferent)
+		handled := serverconn.New(conn)
+		clients := commands{local: a.local, key: b.Key, database: a.target.name, writes: a.request.Writes, replicated: a.target.replicated}
+		databasecommand.Watch(handled, b.Greeting, clients.prepare)
+		if b.tag != 0 {
+			b.routines = a.local.routines(ctx, a.target.id)
+			a.local.results.Watch(handled, b.tag, proof.Key, &b.routines.Indifferent)
+		}
+		conn = handled
 	}
 	b.Conn = conn
 	guard := func(conn net.Conn) net.Conn { return a.local.earlyCommits.Watch(conn, b.Key.Process) }

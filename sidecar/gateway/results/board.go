@@ -1,12 +1,12 @@
 package results
 
 import (
-	"net"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"quorate/replication/entry"
+	"quorate/sidecar/gateway/serverconn"
 )
 
 const (
@@ -23,29 +23,32 @@ type Board struct {
 	inVain atomic.Pointer[time.Time] // when the last wait has run out; nil: none has
 
 	mu       sync.RWMutex
-	sessions map[entry.Tag]*Conn
+	sessions map[entry.Tag]*exchange
 }
 
-// Watch wraps the connection of a session. clientKey has proved the password of its role. Unless indifferent is
+// Watch adds the handler to a session. clientKey has proved the password of its role. Unless indifferent is
 // set, a routine or a rule of the database may tell the protocols apart. Then simple queries reach the server as they are, and
 // have no results in the log.
-func (b *Board) Watch(conn net.Conn, tag entry.Tag, clientKey []byte, indifferent *atomic.Bool) *Conn {
-	c := &Conn{Conn: conn, board: b, tag: tag, aead: sealer(clientKey, tag), exchange: exchange{status: idle, indifferent: indifferent}}
+func (b *Board) Watch(conn *serverconn.Conn, tag entry.Tag, clientKey []byte, indifferent *atomic.Bool) {
+	x := &exchange{conn: conn, board: b, tag: tag, aead: sealer(clientKey, tag), indifferent: indifferent}
+	conn.Handle(x, true)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.sessions == nil {
-		b.sessions = map[entry.Tag]*Conn{}
+		b.sessions = map[entry.Tag]*exchange{}
 	}
-	b.sessions[tag] = c
-	return c
+	b.sessions[tag] = x
 }
 
-func (b *Board) forget(c *Conn) {
+// End implements serverconn.Handler. Capture may ask for an answer after the server has ended its session.
+func (x *exchange) End(closed bool) func() {
+	b := x.board
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.sessions[c.tag] == c {
-		delete(b.sessions, c.tag)
+	if closed && b.sessions[x.tag] == x {
+		delete(b.sessions, x.tag)
 	}
+	return nil
 }
 
 func (b *Board) patient() bool {
@@ -57,19 +60,34 @@ func (b *Board) patient() bool {
 // seen the commit of that transaction.
 func (b *Board) Take(tag entry.Tag, xid uint64) []byte {
 	b.mu.RLock()
-	c := b.sessions[tag]
+	x := b.sessions[tag]
 	b.mu.RUnlock()
-	if c == nil {
+	if x == nil {
 		return nil
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.exchange.expects(xid) && (c.reading.Load() || b.patient()) && !c.await(xid) {
+	x.conn.Mu.Lock()
+	defer x.conn.Mu.Unlock()
+	if x.expects(xid) && (x.conn.Reading.Load() || b.patient()) && !x.await(xid) {
 		b.inVain.Store(new(time.Now()))
 	}
-	answer := c.exchange.answerFor(xid)
+	answer := x.answerFor(xid)
 	if answer == nil {
 		return nil
 	}
-	return c.aead.Seal(nil, nonceOf(xid), answer, nil)
+	return x.aead.Seal(nil, nonceOf(xid), answer, nil)
+}
+
+// await reports whether the answer for a transaction is settled in time. The caller holds Conn.Mu, which is free meanwhile.
+func (x *exchange) await(xid uint64) bool {
+	c, late := x.conn, false
+	defer time.AfterFunc(answerWithin, func() {
+		c.Mu.Lock()
+		defer c.Mu.Unlock()
+		late = true
+		c.Changed.Broadcast()
+	}).Stop()
+	for x.expects(xid) && !late {
+		c.Changed.Wait()
+	}
+	return !x.expects(xid)
 }

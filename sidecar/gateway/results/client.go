@@ -2,9 +2,12 @@ package results
 
 import (
 	"bytes"
+	"hash/maphash"
 	"slices"
 
 	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/serverconn"
+	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/postgres/pgwire"
 )
 
@@ -16,72 +19,35 @@ var (
 		pgwire.Frame(pgwire.Execute, make([]byte, 5)), flushMessage, pgwire.Frame(pgwire.Sync, nil))
 )
 
-func wantedOfClient(kind byte) int {
-	switch kind {
-	case pgwire.Query, pgwire.Parse:
-		return statementBytesMax
-	case pgwire.Bind, pgwire.Close:
-		return headBytes
-	}
-	return 0
-}
-
-// sent takes what the client sends, and returns what the server is to get. b stays as it is.
-func (x *exchange) sent(b []byte) []byte {
-	b = x.up.Join(b)
-	var out []byte // what has replaced b[:from]
-	from, at := 0, 0
-	for at += x.up.Body(b); at < len(b); at += x.up.Body(b[at:]) {
-		head, whole := x.up.Next(b[at:], wantedOfClient)
-		if head == nil {
-			break
-		}
-		if added, replaces := x.fromClient(head, whole); added != nil {
-			out, from = slices.Concat(out, b[from:at], added), at
-			if replaces {
-				from += len(head)
-			}
-		}
-		at += len(head)
-	}
-	if out == nil {
-		return b[:at]
-	}
-	return append(out, b[from:at]...)
-}
-
-// fromClient takes a message, and returns what the server gets before it or instead.
-func (x *exchange) fromClient(message []byte, whole bool) (added []byte, replaces bool) {
-	kind, body := message[0], message[pgwire.HeaderBytes:]
+// Sent implements serverconn.Handler.
+func (x *exchange) Sent(m *serverconn.Message) error {
+	kind := m.Head[0]
 	extended := kind == pgwire.Parse || kind == pgwire.Bind || kind == pgwire.Describe || kind == pgwire.Execute || kind == pgwire.Close
-	first := !x.requests.Due() // the server has nothing else to do
-	begins := (extended || kind == pgwire.Query) && !x.unsynced && x.status == idle
-	switch one := (request{open: true, first: x.requests.Next()}); {
+	first := !x.conn.Requests.Due() // the server has nothing else to do
+	begins := (extended || kind == pgwire.Query) && !x.unsynced && x.conn.Status == tracker.Idle
+	switch one := (request{open: true, first: x.conn.Requests.Next()}); {
 	case begins && first:
 		x.begin(one)
-	case begins && extended && !x.next.early && !x.requests.Unmatched(): // an early answer needs its request to be held
+	case begins && extended && !x.next.early && !x.conn.Requests.Unmatched(): // an early answer needs its request to be held
 		x.next = one
 	}
-	switch kind {
-	case pgwire.Query:
-		x.defines = x.defines || mayDefine(body)
-	case pgwire.Parse:
-		_, text, _ := bytes.Cut(body, []byte{0})
-		x.defines = x.defines || mayDefine(text)
-		x.statements.parse(body)
-	case pgwire.Close:
-		x.statements.close(body)
+	if m.Text != nil {
+		x.defines = x.defines || mayDefine(m.Text)
+	}
+	if kind == pgwire.Parse {
+		s := statementOf(m.Text)
+		m.Statement.Access, m.Statement.Call = s.access, s.call
 	}
 	r := x.sending()
 	followed := r.open && !r.synced
 	switch {
 	case extended:
 		if x.unsynced = true; followed {
-			x.extend(r, kind, body)
+			r.extend(kind, statement{m.Statement.Access, m.Statement.Call})
 		}
 		if x.leftover.exists { // the last message has ended a request, so the server does not skip this one
-			x.leftover, added = leftover{closing: x.requests.Next()}, closeUnnamed
-			x.requests.Sent(pgwire.Close)
+			x.leftover = leftover{closing: x.conn.Requests.Next()}
+			x.conn.Insert(closeUnnamed)
 		}
 	case kind == pgwire.Flush && followed:
 		r.flushed = r.sent
@@ -90,31 +56,27 @@ func (x *exchange) fromClient(message []byte, whole bool) (added []byte, replace
 		if kind == pgwire.Query {
 			x.leftover.exists = false
 		}
-		if kind == pgwire.Query && begins && first && whole {
-			if instead := x.asExtended(body); instead != nil {
-				for _, kind := range []byte{pgwire.Parse, pgwire.Bind, pgwire.Describe, pgwire.Execute, pgwire.Sync} {
-					x.requests.Sent(kind)
-				}
-				return instead, true
+		if kind == pgwire.Query && begins && first && m.Whole {
+			if instead := x.asExtended(m.Head[pgwire.HeaderBytes:]); instead != nil {
+				x.conn.Insert(instead)
+				m.Head = nil
 			}
 		}
-		if kind == pgwire.Sync && followed && r.executes && x.statements.mayWrite(r.runs) {
+		if kind == pgwire.Sync && followed && r.executes && x.writers.mayWrite(r.runs) {
 			if r.early = true; r.flushed < r.sent {
-				added = flushMessage
+				x.conn.Insert(flushMessage)
 			}
 		}
 	}
-	x.requests.Sent(kind)
-	return added, false
+	return nil
 }
 
-// extend adds a message of the extended protocol to a request.
-func (x *exchange) extend(r *request, kind byte, body []byte) {
+// extend adds a message of the extended protocol, with its statement.
+func (r *request) extend(kind byte, s statement) {
 	r.sent, r.executes = r.sent+1, r.executes || kind == pgwire.Execute
 	if kind != pgwire.Bind {
 		return
 	}
-	s := x.statements.bound(body)
 	if r.binds {
 		s = r.runs.and(s)
 	}
@@ -126,7 +88,7 @@ func (x *exchange) asExtended(body []byte) []byte {
 	r := &x.request
 	text, rest, terminated := bytes.Cut(body, []byte{0})
 	r.runs = statementOf(text)
-	if !x.statements.mayWrite(r.runs) || !terminated || len(rest) > 0 || len(body) > statementBytesMax || !x.indifferent.Load() ||
+	if !x.writers.mayWrite(r.runs) || !terminated || len(rest) > 0 || len(body) > serverconn.TextBytesMax || !x.indifferent.Load() ||
 		x.defines || !sqltext.IsSingle(text) || asksForItsTime(text) {
 		r.spoilt = true
 		return nil
@@ -156,3 +118,54 @@ func mayDefine(text []byte) (may bool) {
 // asksForItsTime reports whether a text names statement_timestamp. In a Query that equals now(), and each message of
 // the extended protocol has its own.
 func asksForItsTime(text []byte) bool { return sqltext.Mentions(text, "statement_timestamp") }
+
+var seed = maphash.MakeSeed()
+
+// statement is what matters of one. It only decides whether an answer is recorded: the client's gateway knows what a request has run.
+type statement struct {
+	access sqltext.Access
+	// call is a digest of a query up to its first parenthesis, which mostly ends with the name of a function and has no
+	// values yet; 0: it has no parenthesis.
+	call uint64
+}
+
+func statementOf(text []byte) statement {
+	s := statement{access: sqltext.AccessOf(text)}
+	if s.access != sqltext.ReadsRows {
+		return s
+	}
+	if before, _, ok := bytes.Cut(text, []byte{'('}); ok {
+		s.call = maphash.Bytes(seed, before)
+	}
+	return s
+}
+
+// and returns what a request runs that has both statements.
+func (s statement) and(next statement) statement {
+	if s.access == sqltext.NoRows || next.access == sqltext.NoRows {
+		return statement{}
+	}
+	return statement{access: max(s.access, next.access), call: max(s.call, next.call)}
+}
+
+// writersMax bounds writers. Then all are forgotten, which costs only results.
+const writersMax = 256
+
+// writers has the calls of the session's queries that have written. Other queries are left alone, so that reads cost nothing.
+type writers map[uint64]bool
+
+// mayWrite reports whether a statement is expected to write, within one transaction.
+func (w writers) mayWrite(s statement) bool {
+	return s.access == sqltext.WritesRows || s.access == sqltext.ReadsRows && w[s.call]
+}
+
+// add takes a statement that has written.
+func (w *writers) add(s statement) {
+	if s.access != sqltext.ReadsRows || s.call == 0 {
+		return
+	}
+	if *w == nil || len(*w) >= writersMax {
+		*w = writers{}
+	}
+	(*w)[s.call] = true
+}

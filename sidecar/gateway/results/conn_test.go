@@ -66,7 +66,7 @@ func TestPatience(t *testing.T) {
 		defer server.Close()
 		go func() { _, _ = io.Copy(io.Discard, server) }()
 		board := &Board{}
-		c := &client{t: t, conn: board.Watch(near, testTag, testKey, indifferent())}
+		c := &client{t: t, conn: watch(board, near, testTag, testKey, indifferent())}
 		c.send(1<<20, &pgproto3.Query{String: "DELETE FROM t"})
 		began := time.Now()
 		for range 3 {
@@ -209,7 +209,7 @@ func testConversations(t *testing.T, server *postgres.Server) {
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		r, board := rand.New(rand.NewPCG(seed, 0)), &Board{}
 		watched, plain := newClient(t, server, "watched"), newClient(t, server, "plain")
-		watched.conn = board.Watch(choppy{watched.conn, pick(r, 7, 100, 1<<20, 1<<20)}, testTag, testKey, indifferent())
+		watched.conn = watch(board, choppy{watched.conn, pick(r, 7, 100, 1<<20, 1<<20)}, testTag, testKey, indifferent())
 		history, idle := []string{fmt.Sprintf("replay: -results.seed=%d -results.seeds=1", seed)}, true
 		results := map[uint64][]byte{} // of the requests that were one transaction
 		failf := func(format string, args ...any) {
@@ -282,7 +282,7 @@ func indifferent() *atomic.Bool {
 func testBeforeCommit(t *testing.T, server *postgres.Server, admin *pgx.Conn) {
 	const insert = "INSERT INTO t VALUES (1, 'late wait') RETURNING n"
 	board, c, routines := &Board{}, newClient(t, server, "watched"), indifferent()
-	c.conn = board.Watch(c.conn, testTag, testKey, routines)
+	c.conn = watch(board, c.conn, testTag, testKey, routines)
 	defer c.conn.Close()
 	for _, request := range [][]pgproto3.FrontendMessage{
 		{&pgproto3.Query{String: insert}},

@@ -1,10 +1,12 @@
 package results
 
 import (
+	"crypto/cipher"
 	"sync/atomic"
 
+	"quorate/replication/entry"
+	"quorate/sidecar/gateway/serverconn"
 	"quorate/sidecar/gateway/tracker"
-	"quorate/sidecar/postgres/pgwire"
 )
 
 const (
@@ -12,28 +14,21 @@ const (
 	answerBytesMax = 2 << 10
 	// bufferBytes is the size of the buffer in which PostgreSQL keeps an answer. It sends the buffer when more is to go in.
 	bufferBytes = 8 << 10
-	// statementBytesMax is as much of a statement as is awaited. A longer simple query reaches the server as it is.
-	statementBytesMax = 64 << 10
-	// headBytes has the names in a Bind, and the severity, the code and a transaction's id in a notice.
-	headBytes = 512
 )
 
-// idle is the status outside a transaction block.
-const idle = 'I'
-
-// exchange follows a session as far as this package needs. It has no clock or connection.
+// exchange follows a session as far as this package needs. It implements serverconn.Handler, and Conn.Mu guards it.
 type exchange struct {
-	up, down pgwire.Stream
+	conn  *serverconn.Conn
+	board *Board
+	tag   entry.Tag
+	aead  cipher.AEAD
 
-	requests tracker.Requests // as the server gets them
-	unsynced bool             // the client has sent a part of a request
-	status   byte
-
-	announced   uint64 // the highest id of a transaction of the session
-	statements  statements
+	unsynced    bool    // the client has sent a part of a request
+	announced   uint64  // the highest id of a transaction of the session
 	request     request // the last one that the server has begun, of those that are followed
 	next        request // one that the client has sent behind others, as a pool does behind its reset
 	leftover    leftover
+	writers     writers
 	indifferent *atomic.Bool // see Board.Watch
 	defines     bool         // the session may have created a routine or a rule that is not, of which that tells too late
 }
@@ -67,7 +62,7 @@ type request struct {
 
 	held    []byte // what the server would still have in its buffer
 	cut     bool   // that may begin within a message
-	holding bool   // the message that arrives goes there
+	holding bool   // the last message has gone there, and so does its tail
 	tag     []byte // the CommandComplete of a simple query, which the server would send only after the commit
 }
 
@@ -88,11 +83,11 @@ func (x *exchange) sending() *request {
 
 // advance takes a ReadyForQuery, after which the server may begin the next request.
 func (x *exchange) advance() {
-	switch head := x.requests.Head(); {
-	case !x.next.open, head != 0 && head < x.next.first && !x.requests.Unmatched():
+	switch head := x.conn.Requests.Head(); {
+	case !x.next.open, head != 0 && head < x.next.first && !x.conn.Requests.Unmatched():
 		return
 	case head == x.next.first:
-		x.next.spoilt = x.status != idle // an earlier request has opened a block
+		x.next.spoilt = x.conn.Status != tracker.Idle // an earlier request has opened a block
 		x.begin(x.next)
 	}
 	x.next = request{}

@@ -2,13 +2,23 @@ package results
 
 import (
 	"bytes"
+	"context"
 	"fmt"
+	"io"
+	"net"
+	"os"
 	"slices"
+	"sync/atomic"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"quorate/deploy/sandbox/postgres"
+	"quorate/replication/entry"
+	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/databasecommand"
+	"quorate/sidecar/gateway/serverconn"
+	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/postgres/pgwire"
 )
 
@@ -16,23 +26,55 @@ import (
 func TestHoldsWhatTheServerWould(t *testing.T) {
 	for _, size := range []int{500, 3000, bufferBytes - 40, bufferBytes, 3 * bufferBytes, 100_000} {
 		for _, piece := range []int{1, 1000, 1 << 20} {
-			x := exchange{status: idle}
-			x.sent(encode(run("INSERT INTO t VALUES (1) RETURNING note")...))
+			server := &scripted{}
+			conn := watch(&Board{}, server, testTag, testKey, indifferent())
+			received := func(b []byte) []byte {
+				server.unread = b
+				got, _ := io.ReadAll(conn) // it ends with the deadline
+				return got
+			}
+			_, _ = conn.Write(encode(run("INSERT INTO t VALUES (1) RETURNING note")...))
 			answer := slices.Concat(pgwire.Frame(pgwire.ParseComplete, nil), pgwire.Frame(pgwire.BindComplete, nil),
 				pgwire.Frame(pgwire.DataRow, bytes.Repeat([]byte("x"), size)), pgwire.Frame(pgwire.CommandComplete, []byte("INSERT 0 1\x00")))
 			var got []byte
 			for part := range slices.Chunk(answer, piece) {
-				got = append(got, x.received(bytes.Clone(part))...)
+				got = append(got, received(part)...)
 			}
 			if want := (len(answer) - 1) / bufferBytes * bufferBytes; len(got) != want {
 				t.Errorf("of a row of %d bytes in pieces of %d, %d bytes leave before the commit, want %d", size, piece, len(got), want)
 			}
-			ready := pgwire.Frame(pgwire.ReadyForQuery, []byte{idle})
-			if got = append(got, x.received(bytes.Clone(ready))...); !bytes.Equal(got, slices.Concat(answer, ready)) {
+			ready := pgwire.Frame(pgwire.ReadyForQuery, []byte{tracker.Idle})
+			if got = append(got, received(ready)...); !bytes.Equal(got, slices.Concat(answer, ready)) {
 				t.Errorf("a row of %d bytes in pieces of %d arrives changed", size, piece)
 			}
 		}
 	}
+}
+
+// scripted is a server that takes all, and sends what the test has given it.
+type scripted struct {
+	net.Conn
+	unread []byte
+}
+
+func (s *scripted) Write(p []byte) (int, error) { return len(p), nil }
+
+func (s *scripted) Read(p []byte) (int, error) {
+	n := copy(p, s.unread)
+	if s.unread = s.unread[n:]; n == 0 {
+		return 0, os.ErrDeadlineExceeded
+	}
+	return n, nil
+}
+
+// watch gives a connection the handlers of a session with a tag.
+func watch(board *Board, server net.Conn, tag entry.Tag, key []byte, indifferent *atomic.Bool) net.Conn {
+	conn := serverconn.New(server)
+	databasecommand.Watch(conn, nil, func(context.Context, sqltext.DatabaseCommand) (databasecommand.Prepared, error) {
+		return databasecommand.Prepared{}, nil
+	})
+	board.Watch(conn, tag, key, indifferent)
+	return conn
 }
 
 func run(statement string) []pgproto3.FrontendMessage {
@@ -78,7 +120,7 @@ func testAfterOthers(t *testing.T, server *postgres.Server) {
 		{"BEGIN", nil, [][]pgproto3.FrontendMessage{query("BEGIN")}, false},
 	} {
 		board, c := &Board{}, newClient(t, server, "watched")
-		c.conn = board.Watch(c.conn, testTag, testKey, indifferent())
+		c.conn = watch(board, c.conn, testTag, testKey, indifferent())
 		if test.before != nil {
 			test.before(c)
 		}

@@ -6,56 +6,41 @@ import (
 
 	"quorate/replication/sqlnotice"
 	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/serverconn"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/postgres/pgwire"
 )
 
-func (x *exchange) wantedOfServer(kind byte) int {
+// Wanted implements serverconn.Handler.
+func (x *exchange) Wanted(kind byte) int {
 	switch r := &x.request; {
 	case r.open && !r.spoilt:
 		return answerBytesMax
-	case kind == pgwire.NoticeResponse, kind == pgwire.ErrorResponse, kind == pgwire.ReadyForQuery, kind == pgwire.CommandComplete:
-		return headBytes
+	case kind == pgwire.NoticeResponse, kind == pgwire.ErrorResponse:
+		return serverconn.HeadBytes
 	}
 	return 0
 }
 
-// received takes what the server sends, and returns what the client is to get. b is changed.
-func (x *exchange) received(b []byte) []byte {
-	b = x.down.Join(b)
-	out := b[:0] // it stays behind what is yet to be read, until release moves it
-	for {
-		n := x.down.Body(b)
-		if r := &x.request; r.holding {
-			out, r.holding = r.hold(out, b[:n]), x.down.InBody()
-		} else {
-			out = append(out, b[:n]...)
-		}
-		if b = b[n:]; len(b) == 0 {
-			return out
-		}
-		head, whole := x.down.Next(b, x.wantedOfServer)
-		if head == nil {
-			return out
-		}
-		out, b = x.fromServer(out, head, whole), b[len(head):]
+// Received implements serverconn.Handler.
+func (x *exchange) Received(out []byte, m *serverconn.Message) []byte {
+	message, r := m.Head, &x.request
+	switch {
+	case !m.Tail:
+		r.holding = false
+	case r.holding:
+		m.Head = nil
+		return r.hold(out, message)
+	default:
+		return out
 	}
-}
-
-// fromServer takes a message, and appends to out what the client gets now.
-func (x *exchange) fromServer(out, message []byte, whole bool) []byte {
-	kind, body, r := message[0], message[pgwire.HeaderBytes:], &x.request
-	done := x.requests.Received(kind)
-	switch kind {
+	switch kind, body := message[0], message[pgwire.HeaderBytes:]; kind {
 	case pgwire.ReadyForQuery:
-		if x.status = 0; len(body) > 0 {
-			x.status = body[0]
-		}
-		if r.open && done < r.first && !x.requests.Unmatched() { // of a Sync within a COPY that has failed
+		if r.open && (!m.Done || m.Answers < r.first) && !x.conn.Requests.Unmatched() { // of a Sync within a COPY that has failed
 			break
 		}
 		if r.open && r.xid != 0 {
-			x.statements.wrote(r.runs)
+			x.writers.add(r.runs)
 		}
 		out, r.open = r.releaseAll(out), false
 		x.advance()
@@ -74,20 +59,21 @@ func (x *exchange) fromServer(out, message []byte, whole bool) []byte {
 		}
 		out, r.tag, r.spoilt = r.release(out), r.tag[:0], r.spoilt || r.open
 	case pgwire.CloseComplete:
-		if l := &x.leftover; done != 0 && done == l.closing {
-			l.closing = 0
+		if l := &x.leftover; m.Done && m.Answers == l.closing {
+			l.closing, m.Head = 0, nil
 			return out
 		}
 		fallthrough
 	default:
 		if r.open {
-			return r.take(out, message, whole)
+			m.Head = nil
+			return r.take(out, message, m.Whole)
 		}
 	}
 	if r.cut { // nothing can overtake within a message
 		out = r.release(out)
 	}
-	return append(out, message...)
+	return out
 }
 
 // overtakes takes a notice, and reports whether it is for the gateway or tells of the end of the session.
@@ -109,7 +95,7 @@ func (r *request) undescribed() bool {
 	return r.open && r.simple && r.runs.access == sqltext.WritesRows && !r.hasRows && r.done < r.sent
 }
 
-// take is fromServer for a part of the open request's answer.
+// take is Received for a part of the open request's answer.
 func (r *request) take(out, message []byte, whole bool) []byte {
 	kind, asked := message[0], r.done < r.flushed
 	holds := r.early && !asked

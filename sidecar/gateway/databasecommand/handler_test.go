@@ -17,6 +17,7 @@ import (
 	"quorate/deploy/sandbox/postgres"
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/sqltext"
+	"quorate/sidecar/gateway/serverconn"
 	"quorate/sidecar/postgres/pgwire"
 	"quorate/test/eventually"
 )
@@ -24,7 +25,7 @@ import (
 // scene is a session whose preparations are noted, with the databases that the server has at those moments.
 type scene struct {
 	t    *testing.T
-	conn *Conn
+	conn *serverconn.Conn
 
 	mu     sync.Mutex
 	admin  *pgx.Conn
@@ -50,7 +51,8 @@ func newScene(t *testing.T, server *postgres.Server, pieces bool) *scene {
 	if pieces {
 		session.Conn = bytewise{session.Conn.(*net.TCPConn)}
 	}
-	s.conn = Watch(session.Conn, nil, func(_ context.Context, c sqltext.DatabaseCommand) (Prepared, error) {
+	s.conn = serverconn.New(session.Conn)
+	Watch(s.conn, nil, func(_ context.Context, c sqltext.DatabaseCommand) (Prepared, error) {
 		switch c.Name {
 		case "refused":
 			return Prepared{}, &pgconn.PgError{Code: "0A000", Message: "not this one"}

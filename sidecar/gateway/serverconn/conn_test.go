@@ -1,4 +1,4 @@
-package databasecommand
+package serverconn
 
 import (
 	"bytes"
@@ -14,7 +14,7 @@ import (
 func TestWritersAtOnce(t *testing.T) {
 	const writers, writes = 4, 200
 	near, far := net.Pipe()
-	conn := Watch(near, nil, nil)
+	conn := New(near)
 	query := pgwire.Frame(pgwire.Query, []byte("SELECT 1\x00"))
 	go func() {
 		var all sync.WaitGroup
