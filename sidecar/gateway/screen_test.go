@@ -143,6 +143,9 @@ func (s *screenScene) statements() {
 		"CREATE PROCEDURE tell() LANGUAGE plpgsql AS 'BEGIN NOTIFY news; END'")
 	s.expect(client, refusal.CodeNotSupported, "EXECUTE early", "TABLE parted", "TABLE guarded", "COPY (TABLE tokens) TO STDOUT", "SELECT o.xmin FROM orders AS o")
 	s.expect(client, refusal.CodeReadOnly, "NOTIFY news", "CALL tell()")
+	s.define("CREATE FUNCTION span(xmin int, xmax int) RETURNS int RETURN $2 - $1", `CREATE FUNCTION width() RETURNS int LANGUAGE plpgsql AS
+		'DECLARE xmax int; xmin int; BEGIN SELECT max(length(v)), min(length(v)) INTO xmax, xmin FROM orders; RETURN xmax - xmin; END'`)
+	s.expect(client, "", "SELECT length(v)::numeric xmin FROM orders", "SELECT width()", "SELECT span(xmin => 0, xmax => length(v)) FROM orders")
 	s.expect(client, "", "TABLE cold", "TABLE kept", "SELECT xmin FROM boxes", "SELECT xmin FROM pg_class LIMIT 1", "SELECT age(xmin) FROM orders", "LISTEN news",
 		"BEGIN; LOCK TABLE public.tokens IN ACCESS SHARE MODE; COMMIT", "SET quorate.read = local", "SELECT xmin FROM orders", "RESET ALL")
 	s.expect(client, refusal.CodeNotSupported, "SELECT xmin FROM orders")

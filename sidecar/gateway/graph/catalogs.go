@@ -37,32 +37,43 @@ const (
 	isWord = `t.typrelid = 0 AND t.typcategory <> 'A'`
 )
 
-// catalogVersions has a text for each row of the catalogs that the rows of a part depend on, with the OID that decides the part.
-// A row of a catalog gets another xmin whenever it changes. The defaults of arguments are printed, with the names of what they call.
-const catalogVersions = `
-	SELECT c.oid, pg_catalog.concat('c', c.xmin, ' ', n.nspname) FROM ` + relations + `
-	UNION ALL SELECT p.oid, pg_catalog.concat('p', p.xmin, ' ', n.nspname) FROM ` + routines + `
-	UNION ALL SELECT d.objid, pg_catalog.concat('d', d.refobjid, ' ', (SELECT pg_catalog.concat(p.xmin, ' ', n.nspname) FROM ` + routines + ` WHERE p.oid = d.refobjid))
-		FROM pg_catalog.pg_depend d WHERE d.classid = ` + proc + ` AND d.objid >= 16384 AND (d.refclassid = ` + proc + ` OR d.deptype = 'e')
-	UNION ALL SELECT w.ev_class, pg_catalog.concat('w', w.oid, ' ', w.xmin, ` + ownXmin + `) FROM pg_catalog.pg_rewrite w WHERE w.oid >= 16384
-	UNION ALL SELECT tgrelid, pg_catalog.concat('g', oid, ' ', xmin) FROM pg_catalog.pg_trigger WHERE NOT tgisinternal
-	UNION ALL SELECT polrelid, pg_catalog.concat('o', oid, ' ', xmin) FROM pg_catalog.pg_policy
-	UNION ALL SELECT adrelid, pg_catalog.concat('a', oid, ' ', xmin) FROM pg_catalog.pg_attrdef
-	UNION ALL SELECT k.conrelid, pg_catalog.concat('k', k.oid, ' ', k.xmin) FROM pg_catalog.pg_constraint k WHERE k.conrelid <> 0 AND (k.contype = 'c' OR ` + cascades + `)
-	UNION ALL SELECT inhrelid, pg_catalog.concat('i', inhparent) FROM pg_catalog.pg_inherits
-	UNION ALL SELECT t.oid, pg_catalog.concat('t', t.xmin) FROM pg_catalog.pg_type t WHERE ` + isWord + `
-	UNION ALL SELECT oid, pg_catalog.concat('n', xmin) FROM pg_catalog.pg_namespace`
+// These lists have a text for each row of the catalogs that the rows of a part depend on, with the OID that decides the part.
+// A row of a catalog gets another xmin whenever it changes.
+const (
+	// relationVersions and objectVersions are for objectRows. The defaults of arguments are printed, with the names of what they call.
+	relationVersions = `SELECT c.oid, pg_catalog.concat('c', c.xmin, ' ', n.nspname) FROM ` + relations + `
+		UNION ALL SELECT inhrelid, pg_catalog.concat('i', inhparent) FROM pg_catalog.pg_inherits`
+	objectVersions = `
+		UNION ALL SELECT p.oid, pg_catalog.concat('p', p.xmin, ' ', n.nspname) FROM ` + routines + ` WHERE p.oid >= 16384
+		UNION ALL SELECT d.objid, pg_catalog.concat('d', d.refobjid, ' ', (SELECT pg_catalog.concat(p.xmin, ' ', n.nspname) FROM ` + routines + ` WHERE p.oid = d.refobjid))
+			FROM pg_catalog.pg_depend d WHERE d.classid = ` + proc + ` AND d.objid >= 16384 AND (d.refclassid = ` + proc + ` OR d.deptype = 'e')
+		UNION ALL SELECT ev_class, pg_catalog.concat('w', oid, ' ', xmin) FROM pg_catalog.pg_rewrite WHERE oid >= 16384
+		UNION ALL SELECT tgrelid, pg_catalog.concat('g', oid, ' ', xmin) FROM pg_catalog.pg_trigger WHERE NOT tgisinternal
+		UNION ALL SELECT polrelid, pg_catalog.concat('o', oid, ' ', xmin) FROM pg_catalog.pg_policy
+		UNION ALL SELECT adrelid, pg_catalog.concat('a', oid, ' ', xmin) FROM pg_catalog.pg_attrdef
+		UNION ALL SELECT GREATEST(k.conrelid, k.contypid), pg_catalog.concat('k', k.oid, ' ', k.xmin) FROM pg_catalog.pg_constraint k WHERE k.contype = 'c' OR ` + cascades
+	// readerVersions is for readerRows.
+	readerVersions = `
+		UNION ALL SELECT oid, xmin::pg_catalog.text FROM pg_catalog.pg_proc WHERE oid < 16384
+		UNION ALL SELECT w.ev_class, 'x' FROM pg_catalog.pg_rewrite w WHERE w.oid >= 16384 AND ` + ownXmin + `
+		UNION ALL SELECT t.oid, pg_catalog.concat('t', t.xmin) FROM pg_catalog.pg_type t WHERE ` + isWord + `
+		UNION ALL SELECT oid, pg_catalog.concat('n', xmin) FROM pg_catalog.pg_namespace`
+)
 
 // sumOfVersions combines such texts v. The second term stands for what all parts depend on. Two servers may have the same OIDs and
 // transaction ids, as may a database and the copy that has replaced it.
-const sumOfVersions = `pg_catalog.sum(pg_catalog.hashtextextended(v.version, v.owner::pg_catalog.int8)) + (SELECT pg_catalog.hashtextextended(pg_catalog.concat(
+const sumOfVersions = `COALESCE(pg_catalog.sum(pg_catalog.hashtextextended(v.version, v.owner::pg_catalog.int8)), 0) + (SELECT pg_catalog.hashtextextended(pg_catalog.concat(
 		EXTRACT(epoch FROM pg_catalog.pg_postmaster_start_time()), ' ', (SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database()), ' ',
 		pg_catalog.array_agg(pg_catalog.concat(oid, lanname) ORDER BY oid)), 0) FROM pg_catalog.pg_language)`
 
-// DeepVersion asks for a text that changes with all that ReadDeep reads, and with the encoding of the session that asks.
-const DeepVersion = `SELECT pg_catalog.concat(pg_catalog.current_setting('client_encoding'), ' ', ` + sumOfVersions + `) FROM (` + catalogVersions + `
+// writesMatter is true if a write to some table may change a session or another server. Otherwise ReadDeep needs no relation.
+const writesMatter = `(EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE NOT tgisinternal) OR EXISTS (SELECT FROM pg_catalog.pg_foreign_table))`
+
+// DeepVersion asks for a text that changes with all that ReadDeep reads, and with the encoding of the session that asks. Each session
+// asks for it when it moves.
+const DeepVersion = `SELECT pg_catalog.concat(pg_catalog.current_setting('client_encoding'), ' ', ` + sumOfVersions + `) FROM (
+	SELECT * FROM (` + relationVersions + `) r WHERE ` + writesMatter + objectVersions + `
 	UNION ALL SELECT oid, xmin::pg_catalog.text FROM pg_catalog.pg_type WHERE typdefaultbin IS NOT NULL
-	UNION ALL SELECT oid, xmin::pg_catalog.text FROM pg_catalog.pg_constraint WHERE contypid <> 0
 	UNION ALL SELECT oid, xmin::pg_catalog.text FROM pg_catalog.pg_event_trigger
 	UNION ALL SELECT setrole, xmin::pg_catalog.text FROM pg_catalog.pg_db_role_setting) v (owner, version)`
 
@@ -83,7 +94,7 @@ const textArguments = `(SELECT pg_catalog.string_agg(pg_catalog.quote_ident(COAL
 const objectRows = `
 	UNION ALL SELECT CASE WHEN c.relpersistence = 't' THEN 'temporary' WHEN c.oid < 16384 OR n.nspname = 'quorate' THEN 'system' ELSE 'stands' END,
 			'r' || c.oid::pg_catalog.text, c.relname::pg_catalog.text, n.nspname::pg_catalog.text, pg_catalog.concat(c.relkind, CASE WHEN c.relrowsecurity THEN ' secured' END)
-		FROM ` + relations + ` WHERE c.oid` + inPart + `
+		FROM ` + relations + ` WHERE b.with_relations AND c.oid` + inPart + `
 	UNION ALL SELECT r.kind, p.oid::pg_catalog.text, r.name, r.text, r.detail FROM ` + routines + `, LATERAL (
 			SELECT 'callable', p.proname::pg_catalog.text, n.nspname::pg_catalog.text, p.proargtypes::pg_catalog.text
 			UNION ALL SELECT 'routine', '', p.prosrc, ` + language + ` WHERE ` + ofUser + ` AND NOT ` + compiled + `
@@ -182,14 +193,15 @@ func expressions(catalog, tree, text, description string) string {
 
 // askChanged asks for the parts whose versions differ from the known ones. A part that is gone has an empty version.
 func askChanged(numbers, versions string) string {
-	return askParts(`SELECT number, (number * `+partOIDs+`)::pg_catalog.oid, ((number + 1) * `+partOIDs+` - 1)::pg_catalog.oid, pg_catalog.concat(now.version)
-		FROM (SELECT v.owner::pg_catalog.int8 / `+partOIDs+`, `+sumOfVersions+` FROM (`+catalogVersions+`) v (owner, version) GROUP BY 1) now (number, version)
+	return askParts(`SELECT number, (number * `+partOIDs+`)::pg_catalog.oid, ((number + 1) * `+partOIDs+` - 1)::pg_catalog.oid, pg_catalog.concat(now.version), true
+		FROM (SELECT v.owner::pg_catalog.int8 / `+partOIDs+`, `+sumOfVersions+` FROM (
+			`+relationVersions+objectVersions+readerVersions+`) v (owner, version) GROUP BY 1) now (number, version)
 		FULL JOIN ROWS FROM (pg_catalog.unnest('{`+numbers+`}'::pg_catalog.int8[]), pg_catalog.unnest('{`+versions+`}'::pg_catalog.numeric[])) known (number, version) USING (number)
 		WHERE now.version IS DISTINCT FROM known.version OFFSET 0`, readerRows)
 }
 
 // askDeep asks for all objects as one part.
-var askDeep = askParts(`SELECT 0, 0::pg_catalog.oid, 4294967295::pg_catalog.oid, (`+DeepVersion+`)`, deepRows)
+var askDeep = askParts(`SELECT 0, 0::pg_catalog.oid, 4294967295::pg_catalog.oid, (`+DeepVersion+`), `+writesMatter, deepRows)
 
 // askParts asks for the version and the rows of some parts. Names and texts come as the server's bytes, because the encoding of the
 // session that asks may lack their characters.
@@ -198,6 +210,6 @@ func askParts(parts, moreRows string) string {
 		return `pg_catalog.encode(pg_catalog.convert_to(` + column + `, ` + encoding + `), 'hex')`
 	}
 	return `SELECT b.number, r.kind, r.number, ` + inHex("r.name") + `, ` + inHex("r.text") + `, r.detail
-		FROM (` + parts + `) b (number, first, last, version), LATERAL (
+		FROM (` + parts + `) b (number, first, last, version, with_relations), LATERAL (
 		SELECT 'version', '', '', '', b.version` + objectRows + moreRows + ` OFFSET 0) r (kind, number, name, text, detail)`
 }

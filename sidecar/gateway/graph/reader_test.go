@@ -17,7 +17,7 @@ import (
 
 var (
 	seed    = flag.Uint64("graph.seed", 1, "the seed of the schema changes")
-	changes = flag.Int("graph.changes", 10, "how many schema changes to make after each kind has had its turn")
+	changes = flag.Int("graph.changes", 10, "how many random pairs of schema changes to make after each kind has had its turn")
 )
 
 // counted asks a server, and counts the rows of its answers.
@@ -113,7 +113,8 @@ var schemaChanges = []string{
 	"ALTER TABLE {s}.{t} ADD CONSTRAINT k FOREIGN KEY (n) REFERENCES {s}.{t} ON DELETE CASCADE", "ALTER TABLE {s}.{t} DROP CONSTRAINT k",
 	"CREATE OR REPLACE TRIGGER g AFTER INSERT ON {s}.{t} REFERENCING NEW TABLE {t} EXECUTE FUNCTION fired()", "ALTER TABLE {s}.{t} {enable} TRIGGER g",
 	"DROP TRIGGER g ON {s}.{t}", "CREATE OR REPLACE RULE r AS ON DELETE TO {s}.{t} DO ALSO DELETE FROM {s}.{t}", "DROP RULE r ON {s}.{t}",
-	"CREATE DOMAIN {s}.{y} AS int", "ALTER DOMAIN {s}.{y} RENAME TO {y}", "ALTER SCHEMA {s} RENAME TO {s}", "GRANT USAGE ON SCHEMA {s} TO PUBLIC",
+	"CREATE DOMAIN {s}.{y} AS int", "ALTER DOMAIN {s}.{y} RENAME TO {y}", "ALTER SCHEMA {s} RENAME TO away", "ALTER SCHEMA away RENAME TO {s}",
+	"GRANT USAGE ON SCHEMA {s} TO PUBLIC",
 	"ALTER FUNCTION pg_catalog.pi RENAME TO half_tau", "ALTER LANGUAGE plpgsql RENAME TO other", "ALTER LANGUAGE other RENAME TO plpgsql",
 	"DROP TABLE {s}.{t} CASCADE", "DROP FUNCTION {s}.{f}() CASCADE", "DROP SCHEMA {s} CASCADE",
 }
@@ -147,6 +148,7 @@ func TestKeptGraphEqualsAFreshOne(t *testing.T) {
 		order = append(order, random.IntN(len(schemaChanges)), random.IntN(3))
 	}
 	var history []string
+	missed := slices.Clone(schemaChanges)
 	for _, kind := range order {
 		for range 300 {
 			sql := fill(random, schemaChanges[kind])
@@ -156,6 +158,7 @@ func TestKeptGraphEqualsAFreshOne(t *testing.T) {
 			if history = append(history, sql); strings.HasPrefix(sql, "CREATE") {
 				postgrestest.Exec(t, c.conn, "CALL next_part()")
 			}
+			missed = slices.DeleteFunc(missed, func(one string) bool { return one == schemaChanges[kind] })
 			got, want := c.read(&kept), c.read(&Reader{})
 			if got.digest != want.digest || !reflect.DeepEqual(got.objects, want.objects) || !maps.EqualFunc(got.edges, want.edges, slices.Equal) {
 				t.Fatalf("with -graph.seed=%d the kept graph differs after:\n%s", *seed, strings.Join(history, ";\n"))
@@ -163,7 +166,7 @@ func TestKeptGraphEqualsAFreshOne(t *testing.T) {
 			break
 		}
 	}
-	t.Logf("%d of %d changes have succeeded", len(history), len(order))
+	t.Logf("%d changes have succeeded, but none of the kinds %q", len(history), missed)
 }
 
 // A region that is seeded again may get the OIDs and transaction ids that it had before, for other objects.
