@@ -160,14 +160,17 @@ const readerRows = `
 	UNION ALL SELECT 'schema', '', n.nspname::pg_catalog.text, '', pg_catalog.concat(n.nspowner, ' ', pg_catalog.hashtext(n.nspacl::pg_catalog.text))
 		FROM pg_catalog.pg_namespace n WHERE n.oid` + inPart + ` AND NOT pg_catalog.starts_with(n.nspname, 'pg_')`
 
-// deepRows has the bodies of standard SQL, an event trigger of each routine, one other user of it that is neither a routine nor a
-// trigger, the names in SET clauses and in the defaults of roles, and the stored expressions.
+// deepRows has the bodies of standard SQL, an event trigger that runs each routine at a schema change, one user of it that is no such
+// trigger, no trigger of a table and no routine, the names in SET clauses and in the defaults of roles, and the stored
+// expressions.
 var deepRows = `
 	UNION ALL SELECT r.kind, r.number, '', r.text, 'sql' FROM ` + routines + `, LATERAL (
 			SELECT 'routine', p.oid::pg_catalog.text, pg_catalog.pg_get_function_sqlbody(p.oid) WHERE p.prosqlbody IS NOT NULL
 			UNION ALL (SELECT 'used', p.oid::pg_catalog.text, pg_catalog.concat(pg_catalog.pg_describe_object(d.classid, d.objid, 0)) FROM pg_catalog.pg_depend d
 				WHERE d.refclassid = ` + proc + ` AND d.refobjid = p.oid AND d.classid <> d.refclassid
-					AND NOT EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE d.classid = t.tableoid AND t.oid = d.objid AND NOT t.tgisinternal OFFSET 0) LIMIT 1)
+					AND NOT EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE d.classid = t.tableoid AND t.oid = d.objid AND NOT t.tgisinternal OFFSET 0)
+					AND NOT EXISTS (SELECT FROM pg_catalog.pg_event_trigger e WHERE d.classid = e.tableoid AND e.oid = d.objid AND e.evtevent <> 'login' OFFSET 0) LIMIT 1)
+			UNION ALL (SELECT 'event', p.oid::pg_catalog.text, e.evtname::pg_catalog.text FROM pg_catalog.pg_event_trigger e WHERE e.evtfoid = p.oid AND e.evtevent <> 'login' LIMIT 1)
 			UNION ALL SELECT 'name', '', pg_catalog.split_part(c, '=', 1) FROM pg_catalog.unnest(p.proconfig) c WHERE pg_catalog.strpos(pg_catalog.split_part(c, '=', 1), '.') > 0 AND NOT ` + compiled + `
 		) r (kind, number, text) WHERE ` + ofUser + `
 	UNION ALL SELECT 'name', '', '', pg_catalog.split_part(c, '=', 1), '' FROM pg_catalog.pg_db_role_setting, pg_catalog.unnest(setconfig) c` +

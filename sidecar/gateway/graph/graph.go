@@ -24,9 +24,9 @@ type Object struct {
 	OwnPath bool           // the routine does not run with its caller's search path,
 	Path    *Path          // but with this one; nil: the path depends on a role
 
-	// Only ReadDeep finds these descriptions.
-	User         string // of an object that may run the routine in any session, such as a view or a default
-	EventTrigger string // of an event trigger that runs the routine at a schema change
+	// Only ReadDeep fills these.
+	User         string // describes an object that may run the routine in any session, such as a view, a default or a login trigger
+	EventTrigger string // names an event trigger that runs the routine at a schema change
 
 	arguments string // the types of a routine's arguments
 }

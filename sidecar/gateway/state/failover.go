@@ -33,7 +33,7 @@ func (s *State) Remember(t *tracker.Tracker, immovable bool) {
 	t.Read(reading)
 	if s.routines != nil {
 		for _, p := range s.prepared {
-			sqltext.EachCall(p.statement, s.routines.Add)
+			sqltext.Analyze(p.statement, false).EachCall(s.routines.Add)
 		}
 		t.Prune(s.routines)
 		s.routines = nil

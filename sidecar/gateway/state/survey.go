@@ -43,6 +43,7 @@ type objects struct {
 	routines []string // with all that may call them, sorted
 	tables   []table  // sorted by their names
 	unasked  []string // descriptions of the objects that run without being named, as a view or a default does
+	event    string   // describes a routine that an event trigger runs at a schema change; empty: there is none
 }
 
 // table is one where a write may fire a trigger that runs a routine. Without a routine, the write itself has the effect.
@@ -152,11 +153,18 @@ func (o *objects) add(g *graph.Graph, trait graph.Trait, by ways) {
 		if one.User != "" && by == byAnyUser {
 			o.unasked = append(o.unasked, fmt.Sprintf("routine %s (used by %s)", routine, one.User))
 		}
+		if one.EventTrigger != "" && by == byAnyUser {
+			o.event = fmt.Sprintf("routine %s (of event trigger %s)", routine, one.EventTrigger)
+			pushCallers(routine, sqltext.SchemaChange)
+		}
 		for _, e := range g.Into(one) {
 			if from := g.Object(e.From); runs(e.Kind, from, one) {
 				push(routine, from)
 			}
 		}
+	}
+	if o.event != "" && by == byAnyUser { // a function in C may change the schema too
+		o.add(g, graph.Compiled, byWrites)
 	}
 	slices.Sort(o.routines)
 	slices.Sort(o.unasked)
@@ -204,6 +212,9 @@ func (o objects) firstUsed(calls *sqltext.Calls) string {
 			return "a write to " + o.tables[i].name
 		}
 		return fmt.Sprintf("routine %s (of a trigger that a write to %s can fire)", o.tables[i].routine, o.tables[i].name)
+	}
+	if o.event != "" && calls.ChangesSchema() {
+		return o.event
 	}
 	return cmp.Or(o.unasked...)
 }
