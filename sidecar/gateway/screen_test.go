@@ -137,7 +137,8 @@ func (s *screenScene) statements() {
 	s.define("CREATE TABLE turned (v text)")
 	client.send(&pgproto3.Parse{Name: "early", Query: "TABLE turned"}, &pgproto3.Sync{})
 	client.answer()
-	s.define("ALTER TABLE turned SET UNLOGGED", "CREATE TABLE parted (n int) PARTITION BY LIST (n)", "CREATE UNLOGGED TABLE hot PARTITION OF parted FOR VALUES IN (1)",
+	s.define("ALTER TABLE turned SET UNLOGGED",
+		"CREATE TABLE parted (n int) PARTITION BY LIST (n)", "CREATE UNLOGGED TABLE hot PARTITION OF parted FOR VALUES IN (1)",
 		"CREATE TABLE cold PARTITION OF parted DEFAULT", "CREATE MATERIALIZED VIEW kept AS TABLE tokens", "CREATE VIEW boxes AS SELECT 1 AS xmin",
 		"CREATE TABLE guarded (v text)", "ALTER TABLE guarded ENABLE ROW LEVEL SECURITY", "CREATE POLICY p ON guarded USING (v NOT IN (TABLE tokens))",
 		"CREATE PROCEDURE tell() LANGUAGE plpgsql AS 'BEGIN NOTIFY news; END'")
@@ -222,7 +223,8 @@ func (s *screenScene) protocol() {
 	client.send(append(pipeline, &pgproto3.Sync{}, &pgproto3.Query{String: "SELECT 'after'"})...)
 	first, _ := client.answer()
 	second, _ := client.answer()
-	if !slices.Contains(first, "D [before]") || slices.Contains(first, "D [skipped]") || codeIn(first) != refusal.CodeNotSupported || !slices.Contains(second, "D [after]") {
+	if !slices.Contains(first, "D [before]") || slices.Contains(first, "D [skipped]") || codeIn(first) != refusal.CodeNotSupported ||
+		!slices.Contains(second, "D [after]") {
 		s.t.Errorf("a pipeline gets %q and %q", first, second)
 	}
 

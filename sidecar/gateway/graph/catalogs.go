@@ -28,7 +28,8 @@ const (
 	extension = `(SELECT e.extname FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_extension e ON e.oid = d.refobjid
 		WHERE d.classid = ` + proc + ` AND d.objid = p.oid AND d.deptype = 'e' LIMIT 1)`
 	// definesView is true of a rule w that defines a view of the application.
-	definesView = `w.oid >= 16384 AND w.ev_type = '1' AND EXISTS (SELECT FROM ` + relations + ` WHERE c.oid = w.ev_class AND c.relkind = 'v' AND n.nspname <> 'quorate' OFFSET 0)`
+	definesView = `w.oid >= 16384 AND w.ev_type = '1' AND EXISTS (SELECT FROM ` + relations + `
+		WHERE c.oid = w.ev_class AND c.relkind = 'v' AND n.nspname <> 'quorate' OFFSET 0)`
 	// ownXmin is true of a rule w whose view has a column of that name.
 	ownXmin = `EXISTS (SELECT FROM pg_catalog.pg_attribute a WHERE a.attrelid = w.ev_class AND a.attname = 'xmin' AND a.attnum > 0 OFFSET 0)`
 	// cascades is true of a constraint k that is a foreign key with an action.
@@ -45,13 +46,15 @@ const (
 		UNION ALL SELECT inhrelid, pg_catalog.concat('i', inhparent) FROM pg_catalog.pg_inherits`
 	objectVersions = `
 		UNION ALL SELECT p.oid, pg_catalog.concat('p', p.xmin, ' ', n.nspname) FROM ` + routines + ` WHERE p.oid >= 16384
-		UNION ALL SELECT d.objid, pg_catalog.concat('d', d.refobjid, ' ', (SELECT pg_catalog.concat(p.xmin, ' ', n.nspname) FROM ` + routines + ` WHERE p.oid = d.refobjid))
+		UNION ALL SELECT d.objid, pg_catalog.concat('d', d.refobjid, ' ',
+				(SELECT pg_catalog.concat(p.xmin, ' ', n.nspname) FROM ` + routines + ` WHERE p.oid = d.refobjid))
 			FROM pg_catalog.pg_depend d WHERE d.classid = ` + proc + ` AND d.objid >= 16384 AND (d.refclassid = ` + proc + ` OR d.deptype = 'e')
 		UNION ALL SELECT ev_class, pg_catalog.concat('w', oid, ' ', xmin) FROM pg_catalog.pg_rewrite WHERE oid >= 16384
 		UNION ALL SELECT tgrelid, pg_catalog.concat('g', oid, ' ', xmin) FROM pg_catalog.pg_trigger WHERE NOT tgisinternal
 		UNION ALL SELECT polrelid, pg_catalog.concat('o', oid, ' ', xmin) FROM pg_catalog.pg_policy
 		UNION ALL SELECT adrelid, pg_catalog.concat('a', oid, ' ', xmin) FROM pg_catalog.pg_attrdef
-		UNION ALL SELECT GREATEST(k.conrelid, k.contypid), pg_catalog.concat('k', k.oid, ' ', k.xmin) FROM pg_catalog.pg_constraint k WHERE k.contype = 'c' OR ` + cascades
+		UNION ALL SELECT GREATEST(k.conrelid, k.contypid), pg_catalog.concat('k', k.oid, ' ', k.xmin) FROM pg_catalog.pg_constraint k
+			WHERE k.contype = 'c' OR ` + cascades
 	// readerVersions is for readerRows.
 	readerVersions = `
 		UNION ALL SELECT oid, xmin::pg_catalog.text FROM pg_catalog.pg_proc WHERE oid < 16384
@@ -62,7 +65,8 @@ const (
 
 // sumOfVersions combines such texts v. The second term stands for what all parts depend on. Two servers may have the same OIDs and
 // transaction ids, as may a database and the copy that has replaced it.
-const sumOfVersions = `COALESCE(pg_catalog.sum(pg_catalog.hashtextextended(v.version, v.owner::pg_catalog.int8)), 0) + (SELECT pg_catalog.hashtextextended(pg_catalog.concat(
+const sumOfVersions = `COALESCE(pg_catalog.sum(pg_catalog.hashtextextended(v.version, v.owner::pg_catalog.int8)), 0)
+	+ (SELECT pg_catalog.hashtextextended(pg_catalog.concat(
 		EXTRACT(epoch FROM pg_catalog.pg_postmaster_start_time()), ' ', (SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database()), ' ',
 		pg_catalog.array_agg(pg_catalog.concat(oid, lanname) ORDER BY oid)), 0) FROM pg_catalog.pg_language)`
 
@@ -85,7 +89,8 @@ const statelessExtensions = `'pgcrypto', 'uuid-ossp', 'pg_stat_statements', 'pgs
 // textArguments lists the arguments of a routine p whose values can be SQL or the name of a routine. The values of numbers,
 // truth values, times, UUIDs and the names of other objects cannot.
 const textArguments = `(SELECT pg_catalog.string_agg(pg_catalog.quote_ident(COALESCE(a.name, '')), ' ')
-	FROM ROWS FROM (pg_catalog.unnest(COALESCE(p.proallargtypes, p.proargtypes::pg_catalog.oid[])), pg_catalog.unnest(p.proargnames), pg_catalog.unnest(p.proargmodes)) a (type, name, mode)
+	FROM ROWS FROM (pg_catalog.unnest(COALESCE(p.proallargtypes, p.proargtypes::pg_catalog.oid[])),
+		pg_catalog.unnest(p.proargnames), pg_catalog.unnest(p.proargmodes)) a (type, name, mode)
 	WHERE COALESCE(a.mode, 'i') IN ('i', 'b', 'v') AND (a.type = ANY ('{regproc,regprocedure}'::pg_catalog.regtype[])
 		OR a.type <> 'pg_catalog.uuid'::pg_catalog.regtype AND (SELECT t.typcategory NOT IN ('N', 'B', 'D', 'T') FROM pg_catalog.pg_type t WHERE t.oid = a.type)))`
 
@@ -93,7 +98,8 @@ const textArguments = `(SELECT pg_catalog.string_agg(pg_catalog.quote_ident(COAL
 // texts. The edge from a parent or from a referenced table belongs to the other table, so a new table leaves older parts alone.
 const objectRows = `
 	UNION ALL SELECT CASE WHEN c.relpersistence = 't' THEN 'temporary' WHEN c.oid < 16384 OR n.nspname = 'quorate' THEN 'system' ELSE 'stands' END,
-			'r' || c.oid::pg_catalog.text, c.relname::pg_catalog.text, n.nspname::pg_catalog.text, pg_catalog.concat(c.relkind, CASE WHEN c.relrowsecurity THEN ' secured' END)
+			'r' || c.oid::pg_catalog.text, c.relname::pg_catalog.text, n.nspname::pg_catalog.text,
+			pg_catalog.concat(c.relkind, CASE WHEN c.relrowsecurity THEN ' secured' END)
 		FROM ` + relations + ` WHERE b.with_relations AND c.oid` + inPart + `
 	UNION ALL SELECT r.kind, p.oid::pg_catalog.text, r.name, r.text, r.detail FROM ` + routines + `, LATERAL (
 			SELECT 'callable', p.proname::pg_catalog.text, n.nspname::pg_catalog.text, p.proargtypes::pg_catalog.text
@@ -117,12 +123,14 @@ const objectRows = `
 		SELECT 'fires', 'trigger', t.tableoid, t.oid, t.tgrelid, CASE WHEN t.tgenabled IN ('O', 'A') THEN t.tgtype::pg_catalog.int4 & 60 ELSE 0 END
 			FROM pg_catalog.pg_trigger t WHERE t.tgrelid` + inPart + ` AND NOT t.tgisinternal
 		UNION ALL SELECT 'fires', '', a.tableoid, a.oid, a.adrelid, 4 FROM pg_catalog.pg_attrdef a WHERE a.adrelid` + inPart + `
-		UNION ALL SELECT 'fires', '', k.tableoid, k.oid, k.conrelid, 20 FROM pg_catalog.pg_constraint k WHERE k.conrelid` + inPart + ` AND k.contype = 'c' AND k.conrelid <> 0
+		UNION ALL SELECT 'fires', '', k.tableoid, k.oid, k.conrelid, 20 FROM pg_catalog.pg_constraint k
+			WHERE k.conrelid` + inPart + ` AND k.contype = 'c' AND k.conrelid <> 0
 		UNION ALL SELECT 'checks', '', p.tableoid, p.oid, p.polrelid, CASE p.polcmd WHEN 'a' THEN 4 WHEN 'd' THEN 8 ELSE 18 END FROM pg_catalog.pg_policy p
 			WHERE p.polrelid` + inPart + ` AND p.polcmd IN ('a', 'w', 'd')
 		UNION ALL SELECT 'uses', '', p.tableoid, p.oid, p.polrelid, 0 FROM pg_catalog.pg_policy p
 			WHERE p.polrelid` + inPart + ` AND p.polcmd IN ('r', '*') AND (SELECT c.relrowsecurity FROM pg_catalog.pg_class c WHERE c.oid = p.polrelid)
-		UNION ALL SELECT CASE w.ev_type WHEN '1' THEN 'uses' ELSE 'rewrites' END, '', w.tableoid, w.oid, w.ev_class, CASE w.ev_type WHEN '2' THEN 16 WHEN '3' THEN 4 WHEN '4' THEN 8 ELSE 0 END
+		UNION ALL SELECT CASE w.ev_type WHEN '1' THEN 'uses' ELSE 'rewrites' END, '', w.tableoid, w.oid, w.ev_class,
+				CASE w.ev_type WHEN '2' THEN 16 WHEN '3' THEN 4 WHEN '4' THEN 8 ELSE 0 END
 			FROM pg_catalog.pg_rewrite w WHERE w.ev_class` + inPart + ` AND (w.oid >= 16384 AND w.ev_type <> '1' OR ` + definesView + `)
 		UNION ALL SELECT CASE WHEN p.prosqlbody IS NULL OR n.nspname = 'quorate' THEN 'depends' ELSE 'uses' END, '', p.tableoid, p.oid, NULL, 0
 			FROM ` + routines + ` WHERE p.oid >= 16384 AND p.oid` + inPart + `
@@ -170,8 +178,10 @@ var deepRows = `
 				WHERE d.refclassid = ` + proc + ` AND d.refobjid = p.oid AND d.classid <> d.refclassid
 					AND NOT EXISTS (SELECT FROM pg_catalog.pg_trigger t WHERE d.classid = t.tableoid AND t.oid = d.objid AND NOT t.tgisinternal OFFSET 0)
 					AND NOT EXISTS (SELECT FROM pg_catalog.pg_event_trigger e WHERE d.classid = e.tableoid AND e.oid = d.objid AND e.evtevent <> 'login' OFFSET 0) LIMIT 1)
-			UNION ALL (SELECT 'event', p.oid::pg_catalog.text, e.evtname::pg_catalog.text FROM pg_catalog.pg_event_trigger e WHERE e.evtfoid = p.oid AND e.evtevent <> 'login' LIMIT 1)
-			UNION ALL SELECT 'name', '', pg_catalog.split_part(c, '=', 1) FROM pg_catalog.unnest(p.proconfig) c WHERE pg_catalog.strpos(pg_catalog.split_part(c, '=', 1), '.') > 0 AND NOT ` + compiled + `
+			UNION ALL (SELECT 'event', p.oid::pg_catalog.text, e.evtname::pg_catalog.text FROM pg_catalog.pg_event_trigger e
+				WHERE e.evtfoid = p.oid AND e.evtevent <> 'login' LIMIT 1)
+			UNION ALL SELECT 'name', '', pg_catalog.split_part(c, '=', 1) FROM pg_catalog.unnest(p.proconfig) c
+				WHERE pg_catalog.strpos(pg_catalog.split_part(c, '=', 1), '.') > 0 AND NOT ` + compiled + `
 		) r (kind, number, text) WHERE ` + ofUser + `
 	UNION ALL SELECT 'name', '', '', pg_catalog.split_part(c, '=', 1), '' FROM pg_catalog.pg_db_role_setting, pg_catalog.unnest(setconfig) c` +
 	expressions("pg_rewrite", "CASE WHEN oid >= 16384 THEN pg_catalog.concat(ev_qual, ev_action) END", "pg_catalog.pg_get_ruledef(oid)",
@@ -196,10 +206,12 @@ func expressions(catalog, tree, text, description string) string {
 
 // askChanged asks for the parts whose versions differ from the known ones. A part that is gone has an empty version.
 func askChanged(numbers, versions string) string {
-	return askParts(`SELECT number, (number * `+partOIDs+`)::pg_catalog.oid, ((number + 1) * `+partOIDs+` - 1)::pg_catalog.oid, pg_catalog.concat(now.version), true
+	return askParts(`SELECT number, (number * `+partOIDs+`)::pg_catalog.oid, ((number + 1) * `+partOIDs+` - 1)::pg_catalog.oid,
+			pg_catalog.concat(now.version), true
 		FROM (SELECT v.owner::pg_catalog.int8 / `+partOIDs+`, `+sumOfVersions+` FROM (
 			`+relationVersions+objectVersions+readerVersions+`) v (owner, version) GROUP BY 1) now (number, version)
-		FULL JOIN ROWS FROM (pg_catalog.unnest('{`+numbers+`}'::pg_catalog.int8[]), pg_catalog.unnest('{`+versions+`}'::pg_catalog.numeric[])) known (number, version) USING (number)
+		FULL JOIN ROWS FROM (pg_catalog.unnest('{`+numbers+`}'::pg_catalog.int8[]), pg_catalog.unnest('{`+versions+`}'::pg_catalog.numeric[]))
+			known (number, version) USING (number)
 		WHERE now.version IS DISTINCT FROM known.version OFFSET 0`, readerRows)
 }
 

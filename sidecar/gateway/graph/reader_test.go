@@ -106,7 +106,8 @@ var schemaChanges = []string{
 	"ALTER FUNCTION {s}.{f}() RENAME TO {f}", "ALTER FUNCTION {s}.{f}() SET SCHEMA {s}", "ALTER FUNCTION {s}.{f}() SECURITY DEFINER",
 	"CREATE EXTENSION tcn", "ALTER EXTENSION tcn {add} FUNCTION {s}.given", "CREATE OR REPLACE VIEW {s}.{v} AS SELECT {column} AS c FROM {s}.{t}",
 	"ALTER VIEW {s}.{v} RENAME c TO xmin", "ALTER VIEW {s}.{v} RENAME xmin TO c", "ALTER TABLE {s}.{t} RENAME TO {t}", "ALTER TABLE {s}.{t} SET SCHEMA {s}",
-	"ALTER TABLE {s}.{t} SET {logged}", "ALTER TABLE {s}.{t} {enable} ROW LEVEL SECURITY", "CREATE POLICY p ON {s}.{t} FOR {command} USING (n IN (SELECT n FROM {s}.{t}))",
+	"ALTER TABLE {s}.{t} SET {logged}", "ALTER TABLE {s}.{t} {enable} ROW LEVEL SECURITY",
+	"CREATE POLICY p ON {s}.{t} FOR {command} USING (n IN (SELECT n FROM {s}.{t}))",
 	"ALTER POLICY p ON {s}.{t} USING (n = {s}.{f}())", "DROP POLICY p ON {s}.{t}", "ALTER TABLE {s}.{t} INHERIT {s}.{t}", "ALTER TABLE {s}.{t} NO INHERIT {s}.{t}",
 	"ALTER TABLE parted ATTACH PARTITION {s}.{t} DEFAULT", "ALTER TABLE parted DETACH PARTITION {s}.{t}",
 	"ALTER TABLE {s}.{t} ALTER n SET DEFAULT {s}.{f}()", "ALTER TABLE {s}.{t} ALTER n DROP DEFAULT", "ALTER TABLE {s}.{t} ADD CONSTRAINT k CHECK (n > {s}.{f}())",
@@ -120,7 +121,8 @@ var schemaChanges = []string{
 }
 
 var choices = map[string][]string{"s": {"a", "b", "c"}, "t": {"t", "u", "w"}, "f": {"f", "g", "h"}, "v": {"v"}, "y": {"x", "y"}, "add": {"ADD", "DROP"},
-	"column": {"n", "xmin::text::int", "length(pg_notify('', '')::text)"}, "logged": {"LOGGED", "UNLOGGED"}, "enable": {"ENABLE", "DISABLE"}, "command": {"ALL", "DELETE"}}
+	"column": {"n", "xmin::text::int", "length(pg_notify('', '')::text)"},
+	"logged": {"LOGGED", "UNLOGGED"}, "enable": {"ENABLE", "DISABLE"}, "command": {"ALL", "DELETE"}}
 
 func fill(random *rand.Rand, template string) string {
 	for {
@@ -137,7 +139,8 @@ func fill(random *rand.Rand, template string) string {
 func TestKeptGraphEqualsAFreshOne(t *testing.T) {
 	t.Parallel()
 	c, random := start(t), rand.New(rand.NewPCG(*seed, 0))
-	postgrestest.Exec(t, c.conn, "CREATE TABLE parted (id int, n int) PARTITION BY LIST (id)", "CREATE FUNCTION fired() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN END'")
+	postgrestest.Exec(t, c.conn, "CREATE TABLE parted (id int, n int) PARTITION BY LIST (id)",
+		"CREATE FUNCTION fired() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN END'")
 	var kept Reader
 	c.read(&kept)
 	order := []int{0, 0, 1, 1, 1, 2}

@@ -92,7 +92,9 @@ func idOf(number string) ID {
 	return ID(oid)
 }
 
-var edgeKinds = map[string]EdgeKind{"uses": Uses, "depends": Depends, "child": Child, "fires": Computes, "checks": Policy, "rewrites": Rule, "cascades": Cascade}
+var edgeKinds = map[string]EdgeKind{
+	"uses": Uses, "depends": Depends, "child": Child, "fires": Computes, "checks": Policy, "rewrites": Rule, "cascades": Cascade,
+}
 
 func (p *part) addEdge(kind EdgeKind, r row) {
 	on, _ := strconv.Atoi(r.text) // it is a number, or empty
@@ -173,7 +175,10 @@ func (p *part) take(o *Object, r row) {
 	}
 }
 
-var flags = map[string]Trait{"writes": WritesRows, "locks": LocksRows, "nested": Nested, "notifies": Notifies, "unlogged": Unlogged, "xmin": OwnXmin, "ruled": SeesProtocol}
+// flags are the words in the rows of the kinds stored and is.
+var flags = map[string]Trait{
+	"writes": WritesRows, "locks": LocksRows, "nested": Nested, "notifies": Notifies, "unlogged": Unlogged, "xmin": OwnXmin, "ruled": SeesProtocol,
+}
 
 // takeText takes one of the texts of a routine.
 func (p *part) takeText(o *Object, language, text string) {

@@ -19,7 +19,8 @@ type Hazards struct {
 // HazardsOf follows each hazard of a graph back to all that may lead to it.
 func HazardsOf(g *graph.Graph) Hazards {
 	h := Hazards{g, map[*graph.Object]bool{}, map[sqltext.Name]bool{}, map[sqltext.Name]bool{}}
-	for queue := slices.Concat(g.With(graph.Unlogged), g.With(graph.Notifies), g.With(graph.ReadsXmin), g.With(graph.NamesXmin)); len(queue) > 0; queue = queue[1:] {
+	queue := slices.Concat(g.With(graph.Unlogged), g.With(graph.Notifies), g.With(graph.ReadsXmin), g.With(graph.NamesXmin))
+	for ; len(queue) > 0; queue = queue[1:] {
 		o := queue[0]
 		if h.suspects[o] || o.Name == "" {
 			continue

@@ -101,7 +101,8 @@ func (w *walk) use(use sqltext.Use, path *graph.Path) (f finding) {
 	if spared {
 		f = finding{}
 	}
-	ownXmin := len(found) > 0 && !slices.ContainsFunc(found, hasSystemColumns) || slices.ContainsFunc(found, func(o *graph.Object) bool { return o.Is(graph.OwnXmin) })
+	ownXmin := len(found) > 0 && !slices.ContainsFunc(found, hasSystemColumns) ||
+		slices.ContainsFunc(found, func(o *graph.Object) bool { return o.Is(graph.OwnXmin) })
 	f.add(w.hazard(graph.ReadsXmin, use.Xmin && !ownXmin, nil))
 	return f
 }

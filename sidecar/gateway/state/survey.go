@@ -190,7 +190,8 @@ func asSpelled(ask Asker, names []string) ([]string, error) {
 		if sqltext.IsASCII(name) {
 			continue
 		}
-		rows, err := ask("SELECT pg_catalog.convert_from(pg_catalog.decode('" + hex.EncodeToString([]byte(name)) + "', 'hex'), pg_catalog.current_setting('server_encoding'))")
+		rows, err := ask("SELECT pg_catalog.convert_from(pg_catalog.decode('" + hex.EncodeToString([]byte(name)) + "', 'hex'), " +
+			"pg_catalog.current_setting('server_encoding'))")
 		if err != nil {
 			return nil, err
 		}
@@ -290,7 +291,10 @@ func (s *Survey) ChangersBefore(later *Survey) *Survey {
 		_, still := slices.BinarySearch(later.changers.routines, name)
 		return still
 	})
-	return &Survey{changers: objects{routines: gone, tables: s.changers.tablesBefore(later.changers)}, setters: objects{tables: s.setters.tablesBefore(later.setters)}}
+	return &Survey{
+		changers: objects{routines: gone, tables: s.changers.tablesBefore(later.changers)},
+		setters:  objects{tables: s.setters.tablesBefore(later.setters)},
+	}
 }
 
 func (o objects) tablesBefore(later objects) []table {

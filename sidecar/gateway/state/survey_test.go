@@ -12,7 +12,8 @@ func TestEventTriggersCountForSchemaChanges(t *testing.T) {
 	t.Parallel()
 	conn := postgrestest.Connect(t, postgrestest.Start(t, nil), "postgres")
 	postgrestest.Exec(t, conn, `CREATE TABLE grants (command text, comment text); CREATE TABLE tenants (name text);
-		CREATE FUNCTION run_grants() RETURNS void LANGUAGE plpgsql AS $$DECLARE one text; BEGIN FOR one IN SELECT command FROM grants LOOP EXECUTE one; END LOOP; END$$;
+		CREATE FUNCTION run_grants() RETURNS void LANGUAGE plpgsql AS
+			$$DECLARE one text; BEGIN FOR one IN SELECT command FROM grants LOOP EXECUTE one; END LOOP; END$$;
 		CREATE FUNCTION give() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN PERFORM run_grants(); END';
 		CREATE EVENT TRIGGER give ON ddl_command_end EXECUTE FUNCTION give();
 		CREATE FUNCTION migrate() RETURNS void LANGUAGE sql AS 'CREATE TABLE migrated ()';
@@ -28,8 +29,9 @@ func TestEventTriggersCountForSchemaChanges(t *testing.T) {
 		t.Errorf("all sessions end for %q", all)
 	}
 	for sql, ends := range map[string]bool{
-		"SELECT 1": false, "SELECT comment FROM grants": false, "INSERT INTO grants VALUES ('DROP TABLE t')": false, "SELECT harmless()": false, "TABLE tenants": false,
-		"DROP TABLE t": true, "SELECT 1 INTO t": true, "DO 'BEGIN CREATE TABLE t (); END'": true, "SELECT migrate()": true, "INSERT INTO tenants VALUES ('a')": true,
+		"SELECT 1": false, "SELECT comment FROM grants": false, "INSERT INTO grants VALUES ('DROP TABLE t')": false, "SELECT harmless()": false,
+		"TABLE tenants": false,
+		"DROP TABLE t":  true, "SELECT 1 INTO t": true, "DO 'BEGIN CREATE TABLE t (); END'": true, "SELECT migrate()": true, "INSERT INTO tenants VALUES ('a')": true,
 		"SELECT in_c()": true,
 	} {
 		var calls sqltext.Calls
