@@ -139,10 +139,11 @@ func fill(random *rand.Rand, template string) string {
 func TestKeptGraphEqualsAFreshOne(t *testing.T) {
 	t.Parallel()
 	c, random := start(t), rand.New(rand.NewPCG(*seed, 0))
-	postgrestest.Exec(t, c.conn, "CREATE TABLE parted (id int, n int) PARTITION BY LIST (id)",
-		"CREATE FUNCTION fired() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN END'")
 	var kept Reader
-	c.read(&kept)
+	// To save time, all fresh readings but the last begin with the objects of PostgreSQL.
+	builtIn, versions := c.read(&kept), maps.Clone(kept.versions)
+	postgrestest.Exec(t, c.conn, "CALL next_part()", "CREATE TABLE parted (id int, n int) PARTITION BY LIST (id)",
+		"CREATE FUNCTION fired() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN END'")
 	order := []int{0, 0, 1, 1, 1, 2}
 	for i := range schemaChanges {
 		order = append(order, i)
@@ -151,6 +152,13 @@ func TestKeptGraphEqualsAFreshOne(t *testing.T) {
 		order = append(order, random.IntN(len(schemaChanges)), random.IntN(3))
 	}
 	var history []string
+	compare := func(fresh *Reader) {
+		got, want := c.read(&kept), c.read(fresh)
+		sameObjects := func(a, b []*Object) bool { return slices.Equal(a, b) || reflect.DeepEqual(a, b) }
+		if got.digest != want.digest || !maps.EqualFunc(got.objects, want.objects, sameObjects) || !maps.EqualFunc(got.edges, want.edges, slices.Equal) {
+			t.Fatalf("with -graph.seed=%d the kept graph differs after:\n%s", *seed, strings.Join(history, ";\n"))
+		}
+	}
 	missed := slices.Clone(schemaChanges)
 	for _, kind := range order {
 		for range 300 {
@@ -162,13 +170,11 @@ func TestKeptGraphEqualsAFreshOne(t *testing.T) {
 				postgrestest.Exec(t, c.conn, "CALL next_part()")
 			}
 			missed = slices.DeleteFunc(missed, func(one string) bool { return one == schemaChanges[kind] })
-			got, want := c.read(&kept), c.read(&Reader{})
-			if got.digest != want.digest || !reflect.DeepEqual(got.objects, want.objects) || !maps.EqualFunc(got.edges, want.edges, slices.Equal) {
-				t.Fatalf("with -graph.seed=%d the kept graph differs after:\n%s", *seed, strings.Join(history, ";\n"))
-			}
+			compare(&Reader{builtIn, maps.Clone(versions)})
 			break
 		}
 	}
+	compare(&Reader{})
 	t.Logf("%d changes have succeeded, but none of the kinds %q", len(history), missed)
 }
 
