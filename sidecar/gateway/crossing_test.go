@@ -227,7 +227,7 @@ func (s *crossingScene) reusedNames() {
 	if got, _ := client.ask("PREPARE x AS SELECT 1"); codeIn(got) != "42P05" {
 		s.t.Fatalf("a second PREPARE answers %q", got)
 	}
-	s.expect(client, waitsAll, "EXECUTE x")
+	s.expect(client, "us", "EXECUTE x")
 	s.expect(client, stays, "DEALLOCATE x", "PREPARE x AS SELECT 1", "EXECUTE x")
 	s.expect(client, "us", "DEALLOCATE ALL; PREPARE x AS TABLE us.t; EXECUTE x", "EXECUTE x")
 	again := []pgproto3.FrontendMessage{&pgproto3.Close{ObjectType: 'S', Name: "x"}, &pgproto3.Parse{Name: "x", Query: "TABLE accounts"},
@@ -243,7 +243,7 @@ func (s *crossingScene) reusedNames() {
 			s.t.Fatalf("%s answers %q", step[0], got)
 		}
 	}
-	s.expect(client, waitsAll, "EXECUTE kept")
+	s.expect(client, "us", "EXECUTE kept")
 	s.expect(client, stays, "DEALLOCATE kept", "PREPARE kept AS SELECT 1", "EXECUTE kept")
 
 	s.expect(client, stays, "TABLE orders", "CREATE TEMP VIEW orders AS TABLE us.t")
