@@ -71,7 +71,7 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "the holder of a transaction's lock stays",
 		breaks: "a session that only watches its connection believes that it still holds an advisory lock",
-		edits:  []edit{{"sidecar/gateway/tracker/lostblock.go", "t.namedLock || t.hidden&endsSession != 0", "!ON && (t.namedLock || t.hidden&endsSession != 0)"}},
+		edits:  []edit{{"sidecar/gateway/tracker/lostblock.go", "t.namedLock || t.hidden&", "!ON && t.namedLock || !ON && t.hidden&"}},
 		tests:  []string{"sidecar/gateway TestKeptSessions/lost_transactions"},
 	},
 	{

@@ -45,8 +45,8 @@ type handler struct {
 	encoding atomic.Pointer[clientEncoding]
 
 	batched bool                       // a statement has run since the last Sync, and its transaction goes on
-	ran     *[]sqltext.DatabaseCommand // by the last Execute, unless a Bind has followed; a portal runs once
-	last    outcome                    // of the last command
+	ran     *[]sqltext.DatabaseCommand // the commands of the last Execute, unless a Bind has followed; a portal runs once
+	last    outcome                    // the last command's outcome
 	held    []hold                     // the preparations that have not ended
 	ending  bool                       // the reader finishes or ends some
 	stop    context.CancelFunc         // interrupts a preparation; nil: none is being made
@@ -181,7 +181,8 @@ func (h *handler) prepareAll(ctx context.Context, commands []sqltext.DatabaseCom
 func (h *handler) errorResponse(err error, severity string) []byte {
 	const objectNotInPrerequisiteState = "55000"
 	m := pgproto3.ErrorResponse{Severity: severity, SeverityUnlocalized: severity, Code: objectNotInPrerequisiteState,
-		Message: "the sidecar could not prepare this command", Detail: err.Error(), Hint: "The command was not run. Try again, and see paxosctl status if it fails again."}
+		Message: "the sidecar could not prepare this command", Detail: err.Error(),
+		Hint: "The command was not run. Try again, and see paxosctl status if it fails again."}
 	if refused, is := errors.AsType[*pgconn.PgError](err); is {
 		m.Code, m.Message, m.Detail, m.Hint = refused.Code, refused.Message, refused.Detail, refused.Hint
 	}

@@ -105,11 +105,11 @@ type slot[S Record] struct {
 
 // change gives a slot another record, if the server confirms it.
 type change[S Record] struct {
-	number  uint64 // of its message
+	number  uint64 // the number of its message
 	slot    *slot[S]
 	to      S
 	earlier int          // the id of the slot's change before it
-	tag     string       // of the command that confirms it; empty: the completion of its message does
+	tag     string       // the command tag that confirms it; empty: the completion of its message does
 	source  sqltext.Name // the statement of a Bind
 	traits  Traits
 	final   bool // the slot loses its earlier record even if the message fails, and the server cannot skip the message
@@ -121,8 +121,8 @@ type batch struct {
 	skippable bool   // an error of an earlier message would make it skip the next one
 }
 
-// Sent takes a message of the client with its number, which is 0 if the server ignores the message. record is the statement
-// of a Query or a Parse. Sent returns the Candidates for the statement of a Query, a Parse, a Bind or an Execute.
+// Sent takes a message of the client with its number, which is 0 if the server ignores the message. The record is for
+// a Query or a Parse. Sent returns the Candidates for the statement of a Query, a Parse, a Bind or an Execute.
 func (t *Table[S]) Sent(number uint64, kind byte, body []byte, record S) (candidates []S) {
 	switch kind {
 	case pgwire.Query:

@@ -87,7 +87,8 @@ func (s *session) generate() (all []pgproto3.FrontendMessage) {
 		parse := &pgproto3.Parse{Name: statement, Query: pick(r, fmt.Sprintf("SELECT %d", r.Int32()), fmt.Sprintf("SELECT %d", r.Int32()), "SELEC")}
 		bind, execute := &pgproto3.Bind{PreparedStatement: statement, DestinationPortal: portal}, &pgproto3.Execute{Portal: portal}
 		closes := &pgproto3.Close{ObjectType: 'S', Name: statement}
-		all = append(all, pick(r, [][]pgproto3.FrontendMessage{{parse}, {parse}, {closes}, {closes, parse}, {bind, execute}, {bind, execute}, {bind, closes, execute},
+		all = append(all, pick(r, [][]pgproto3.FrontendMessage{{parse}, {parse}, {closes}, {closes, parse},
+			{bind, execute}, {bind, execute}, {bind, closes, execute},
 			{parse, &pgproto3.Sync{}, bind, execute}, {&pgproto3.Sync{}}, {&pgproto3.Sync{}}, {&pgproto3.Query{String: command() + ";" + command()}},
 			{&pgproto3.Parse{Query: command()}, &pgproto3.Bind{}, &pgproto3.Execute{}, &pgproto3.Close{ObjectType: 'S'}}}...)...)
 	}
@@ -160,7 +161,8 @@ func (s *session) converse(pipeline []pgproto3.FrontendMessage) (rows int) {
 }
 
 func (s *session) compare() {
-	listed, _, err := script.RunOne(s.conn, "SELECT name, CASE WHEN from_sql THEN 'SELECT PREPARE' ELSE statement END FROM pg_prepared_statements WHERE name !~ '^quorate'")
+	listed, _, err := script.RunOne(s.conn, `SELECT name, CASE WHEN from_sql THEN 'SELECT PREPARE' ELSE statement END
+		FROM pg_prepared_statements WHERE name !~ '^quorate'`)
 	if err != nil {
 		s.fail("%v", err)
 	}

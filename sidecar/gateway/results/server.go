@@ -36,7 +36,7 @@ func (x *exchange) Received(out []byte, m *serverconn.Message) []byte {
 	}
 	switch kind, body := message[0], message[pgwire.HeaderBytes:]; kind {
 	case pgwire.ReadyForQuery:
-		if r.open && (!m.Done || m.Answers < r.first) && !x.conn.Requests.Unmatched() { // of a Sync within a COPY that has failed
+		if r.open && (!m.Done || m.Answers < r.first) && !x.conn.Requests.Unmatched() { // it answers a Sync within a COPY that has failed
 			break
 		}
 		if r.open && r.xid != 0 {
@@ -100,7 +100,8 @@ func (r *request) take(out, message []byte, whole bool) []byte {
 	kind, asked := message[0], r.done < r.flushed
 	holds := r.early && !asked
 	switch kind {
-	case pgwire.ParseComplete, pgwire.BindComplete, pgwire.CloseComplete, pgwire.NoData, pgwire.RowDescription, pgwire.CommandComplete, pgwire.EmptyQueryResponse, pgwire.PortalSuspended:
+	case pgwire.ParseComplete, pgwire.BindComplete, pgwire.CloseComplete, pgwire.NoData, pgwire.RowDescription,
+		pgwire.CommandComplete, pgwire.EmptyQueryResponse, pgwire.PortalSuspended:
 		r.done++
 	case pgwire.DataRow:
 		r.hasRows = true

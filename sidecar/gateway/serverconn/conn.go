@@ -30,8 +30,8 @@ const (
 
 // Statement is the record of a Query or a Parse. The handlers fill it in.
 type Statement struct {
-	Access   sqltext.Access             // for package results,
-	Call     uint64                     // and so is this
+	Access   sqltext.Access             // what the statement does with rows
+	Call     uint64                     // a digest of its first call; see package results
 	Commands *[]sqltext.DatabaseCommand // nil: it has none
 
 	exists      bool
@@ -57,8 +57,8 @@ type Message struct {
 	Whole bool
 
 	// These are set for a message of the client.
-	Text      []byte    // of a Query or a Parse
-	Statement Statement // of a Query, a Parse, a Bind or an Execute; of several candidates, the newest
+	Text      []byte    // the SQL in a Query or a Parse
+	Statement Statement // the newest candidate for a Query, a Parse, a Bind or an Execute
 
 	// These are set for a message of the server.
 	Answers uint64 // the number of the client's message that the server was working on; 0: none
@@ -101,9 +101,9 @@ type Conn struct {
 
 	// Mu guards the rest, and the handlers.
 	Mu       sync.Mutex
-	Changed  *sync.Cond // of Mu: the server has sent something, or the session has ended
+	Changed  *sync.Cond // on Mu; the server has sent something, or the session has ended
 	Requests tracker.Requests
-	Status   byte // of the transaction, as the server said last
+	Status   byte // the transaction's status, as the server said last
 
 	handlers []Handler // from the server to the client
 	rows     bool      // a handler wants rows and tails

@@ -119,7 +119,7 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 		t.up.gone = true
 	}
 	s = cmp.Or(s, prepared.Newest(candidates))
-	r := &request{} // of a message that the server ignores
+	r := &request{} // it stands in for a message that the server ignores
 	if number != 0 {
 		r = t.requests.last()
 	}

@@ -16,11 +16,11 @@ type request struct {
 
 	number  uint64          // counted from 1 in each session
 	end     uint64          // requests.bytes with it
-	target  prepared.Target // of a Parse, a Bind, a Describe or an Execute
-	verdict *[]byte         // of the Screen; nil: it had none
+	target  prepared.Target // what a Parse, a Bind, a Describe or an Execute names
+	verdict *[]byte         // the Screen's message; nil: it had none
 
 	// These are used only with Options.Keeps.
-	steps  []sqltext.Step // of a Query
+	steps  []sqltext.Step // the steps of a Query
 	values []byte         // the body of a Bind after its names, if that may be needed
 }
 

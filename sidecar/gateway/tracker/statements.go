@@ -37,15 +37,15 @@ const cacheBytesMax = 32 << 10
 // Statement is one that the client has prepared with a Parse message.
 type Statement struct {
 	Name, Text string
-	Types      []uint32 // of its parameters; 0 or missing: the server has inferred it, and the client has not asked
+	Types      []uint32 // the parameters' types; 0 or missing: the server has inferred it, and the client has not asked
 
-	shape uint64 // of the first description that the client has got, see shapeOf; 0: the client has not asked
+	shape uint64 // a digest of the first description that the client has got, see shapeOf; 0: the client has not asked
 }
 
 // statement is the record of a Query, a Parse or a PREPARE.
 type statement struct {
 	Statement
-	number uint64 // of its request
+	number uint64 // the number of its request
 	traits prepared.Traits
 	choice choiceStep
 
@@ -58,7 +58,7 @@ type statement struct {
 	analysis *sqltext.Analysis
 	works    []sqltext.Work
 	steps    []sqltext.Step // only with Options.Keeps
-	columns  uint64         // of the last description, see columnsDigest
+	columns  uint64         // a digest of the last description, see columnsDigest
 	deferred []byte         // with isDeferred, the body of its Parse message after the name
 }
 

@@ -24,7 +24,8 @@ func prepare(t *testing.T, track *Tracker, name, text string) {
 }
 
 func setTenant(t *testing.T, track *Tracker, name string) {
-	track.Sent(encode(t, &pgproto3.Bind{PreparedStatement: name, Parameters: [][]byte{[]byte("app.tenant"), []byte(name)}}, &pgproto3.Execute{}, &pgproto3.Sync{}))
+	values := [][]byte{[]byte("app.tenant"), []byte(name)}
+	track.Sent(encode(t, &pgproto3.Bind{PreparedStatement: name, Parameters: values}, &pgproto3.Execute{}, &pgproto3.Sync{}))
 	track.Received(encode(t, &pgproto3.BindComplete{}, selected, ready))
 }
 
@@ -49,7 +50,8 @@ func TestClosedStatementsAreForgotten(t *testing.T) {
 		}
 		track.Sent(encode(t, &pgproto3.Query{String: "SELECT has_function_privilege('now()', 'execute')"}))
 		track.Received(encode(t, selected, ready))
-		if u := track.Usage(); u.Lasting || !slices.Equal(u.Names, []string{"app.tenant"}) || !track.Idle() || track.Obstacle() != "" || track.table.Bytes() != 0 {
+		u := track.Usage()
+		if u.Lasting || !slices.Equal(u.Names, []string{"app.tenant"}) || !track.Idle() || track.Obstacle() != "" || track.table.Bytes() != 0 {
 			t.Errorf("the usage is %+v, the obstacle %q, and the table has %d bytes", u.Effects, track.Obstacle(), track.table.Bytes())
 		}
 		if made := track.Changes().Settings; keeps && (track.Unread() || len(made) != 1 || made[0].Value != "s599") {
@@ -62,7 +64,8 @@ func TestClosedStatementsAreForgotten(t *testing.T) {
 func TestSkippedCloseLeavesItsStatement(t *testing.T) {
 	track := New(Options{Writes: true})
 	prepare(t, track, "s", setter)
-	track.Sent(encode(t, &pgproto3.Execute{Portal: "none"}, &pgproto3.Close{ObjectType: 'S', Name: "s"}, &pgproto3.Parse{Name: "s", Query: "SELECT $1, $2"}, &pgproto3.Sync{}))
+	track.Sent(encode(t, &pgproto3.Execute{Portal: "none"}, &pgproto3.Close{ObjectType: 'S', Name: "s"},
+		&pgproto3.Parse{Name: "s", Query: "SELECT $1, $2"}, &pgproto3.Sync{}))
 	setTenant(t, track, "s") // it is sent before the error arrives
 	if u := track.Usage(); u.Lasting || !slices.Equal(u.Names, []string{"app.tenant"}) {
 		t.Errorf("the usage is %+v", u.Effects)

@@ -103,7 +103,7 @@ type Tracker struct {
 	unmuted    bool   // see Unmuted
 
 	table  prepared.Table[*statement]
-	hidden prepared.Traits // of the statements that PREPARE may have made
+	hidden prepared.Traits // the traits of the statements that PREPARE may have made
 	cache  analysisCache
 
 	deferred deferred
