@@ -23,6 +23,9 @@ type Words struct {
 	NamesCommit  bool // synchronous_commit or session_replication_role
 	NamesDefault bool // a setting for the time zone, the style of dates or intervals, the encoding, or backslashes
 	NamesLevel   bool // both parts of quorate.read
+	NamesTCP     bool // a setting for keepalives, or tcp_user_timeout
+
+	NamesSerializable bool
 
 	Screened    bool // NOTIFY, pg_notify, xmin or EXECUTE: a follower may refuse the text whatever the catalogs have
 	CallsOwn    bool // DO, or a call of something other than the most common functions of PostgreSQL
@@ -86,6 +89,10 @@ func (w *Words) search(text string) {
 			w.NamesCommit = true
 		case "timezone", "zone", "datestyle", "intervalstyle", "standard_conforming_strings", "client_encoding", "names":
 			w.NamesDefault = true
+		case "tcp_keepalives_idle", "tcp_keepalives_interval", "tcp_keepalives_count", "tcp_user_timeout":
+			w.NamesTCP = true
+		case "serializable":
+			w.NamesSerializable = true
 		case "quorate":
 			quorate = true
 		case "read":

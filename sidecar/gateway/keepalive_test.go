@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sys/unix"
 
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/gateway/keepalive"
 )
 
@@ -59,4 +60,29 @@ func TestClientSocketsGetTheTCPSettings(t *testing.T) {
 		"ALTER ROLE trusted SET tcp_keepalives_interval = 5")
 	onBothPorts("the defaults of the role and the database", "", keepalive.Settings{60, 15, 2, 0})
 	onBothPorts("the client's values", "options=-c%20tcp_keepalives_idle%3D7&tcp_user_timeout=8s", keepalive.Settings{7, 15, 2, 8000})
+
+	for _, conn := range []*pgx.Conn{connect(t, all.dsn("r2", "client:secret", "")), connect(t, all.readDSN("r2", "client:secret"))} {
+		for _, step := range []struct {
+			sql    string
+			values []any
+			want   keepalive.Settings
+		}{
+			{sql: "SET tcp_keepalives_idle TO 30; SET SESSION tcp_user_timeout = '2 s'", want: keepalive.Settings{30, 15, 2, 2000}},
+			{sql: "SELECT set_config('tcp_keepalives_interval', $1, false)", values: []any{"3"}, want: keepalive.Settings{30, 3, 2, 2000}},
+			{sql: "SET tcp_keepalives_count = 0", want: keepalive.Settings{30, 3, 9, 2000}},
+			{sql: "SET tcp_keepalives_idle TO DEFAULT; RESET tcp_user_timeout", want: keepalive.Settings{60, 3, 9, 0}},
+			{sql: "RESET ALL", want: keepalive.Settings{60, 15, 2, 0}},
+		} {
+			if _, err := conn.Exec(t.Context(), step.sql, step.values...); err != nil {
+				t.Fatal(err)
+			}
+			expect(step.sql, conn, step.want)
+		}
+	}
+
+	moving := connect(t, all.dsn("r2", "client:secret", ""))
+	postgrestest.Exec(t, moving, "SET tcp_keepalives_idle = 30")
+	all.transfer(t, "r1", "r2", false)
+	postgrestest.Exec(t, moving, "SELECT")
+	expect("after a transfer", moving, keepalive.Settings{30, 15, 2, 0})
 }

@@ -139,7 +139,7 @@ func (g *Gateway) logIn(ctx context.Context, c *client, accepted net.Conn, write
 	}
 	options.Warner = oneServer{session: s, ownRole: g.cfg.OwnRole, replicatesRoles: g.cfg.Region.ReplicateRoles}
 	options.Wrapped, options.ClusterSlots = s.replicated, bytes.Contains(b.Greeting, replicationslots.Marker)
-	options.Reasons = reasonsIn(b.Greeting)
+	options.Reasons, options.SetsTCP = reasonsIn(b.Greeting), s.alive.Set
 	if !g.apart(s) {
 		options.Listeners = s.database.listenRoutines.words.Load
 	}

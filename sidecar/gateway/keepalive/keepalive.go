@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,6 +21,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"quorate/replication/sqltext"
 	"quorate/sidecar/postgres/pgwire"
 )
 
@@ -116,11 +118,18 @@ func (s *Socket) Greeted(greeting []byte) {
 	s.apply()
 }
 
-// Set applies a value that the session has set. The empty value resets the setting, and the empty name resets all.
-func (s *Socket) Set(name, value string) {
-	if name == "" {
+// commandValue matches the number in a SET. RESET and DEFAULT have none.
+var commandValue = regexp.MustCompile(`(?i)(?:=|\bto\b)\s*['"]?\s*([.\d][^'"]*)['"]?$`)
+
+// Set applies a setting that the session makes. A setting without a name resets all.
+func (s *Socket) Set(setting sqltext.Setting) {
+	value := setting.Value
+	if found := commandValue.FindStringSubmatch(setting.Command); found != nil {
+		value = found[1]
+	}
+	if setting.Name == "" {
 		clear(s.hasOwn[:])
-	} else if i := indexOf(name); i >= 0 {
+	} else if i := indexOf(setting.Name); i >= 0 {
 		s.session[i], s.hasOwn[i] = options[i].parse(value), value != ""
 	}
 	s.apply()

@@ -106,7 +106,7 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 	m := Message{Kind: kind, Body: body, statement: only(candidates)}
 	switch kind {
 	case query:
-		t.runs(s.traits, s)
+		t.runs(s.traits, s, nil)
 	case bind:
 		t.bound(candidates, body, cut)
 	case describe:

@@ -26,6 +26,7 @@ const (
 	endsSession                                // the session cannot outlast the loss of its transaction: see namesLock
 	listens                                    // it changes the session's channels
 	looksUpTypes
+	setsTCP       // see Options.SetsTCP
 	objectionable // the Screen had an objection when it was prepared
 	isDeferred    // the server has Placeholder instead
 	hasLostTypes  // the description of its parameters was too long to read
@@ -210,11 +211,11 @@ func (t *Tracker) bound(candidates []*statement, body []byte, cut bool) {
 		t.usage.boundValues(lower, cut)
 		t.watch.boundValues(lower, t.options.Watched)
 	}
-	t.runs(traits, prepared.Newest(candidates))
+	t.runs(traits, prepared.Newest(candidates), values)
 }
 
-// runs notes the traits of a Query or of a Bind. The statement is nil if the table lacks it.
-func (t *Tracker) runs(traits prepared.Traits, s *statement) {
+// runs notes the traits of a Query or of a Bind. The statement is nil if the table lacks it. Only a Bind has values.
+func (t *Tracker) runs(traits prepared.Traits, s *statement, values []byte) {
 	if s != nil {
 		t.choice.take(s.choice)
 	}
@@ -228,6 +229,13 @@ func (t *Tracker) runs(traits prepared.Traits, s *statement) {
 	t.turn.Channels = t.turn.Channels || traits&listens != 0
 	if traits&looksUpTypes != 0 {
 		t.types.lately, t.types.open = true, true
+	}
+	if s != nil && s.traits&setsTCP != 0 && t.usage.namesTCP && t.options.SetsTCP != nil {
+		for _, step := range sqltext.Steps([]byte(s.Text)) {
+			if step = step.Bind(func(n int) ([]byte, bool) { return boundValue(values, n) }); step.Kind == sqltext.Sets || step.Kind == sqltext.ResetsAll {
+				t.options.SetsTCP(step.Setting)
+			}
+		}
 	}
 }
 

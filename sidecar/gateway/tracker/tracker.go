@@ -78,6 +78,9 @@ type Options struct {
 	Listeners func() *sqltext.Calls
 	// Warner may be nil. Then the client gets no warnings but the server's.
 	Warner Warner
+	// SetsTCP gets the settings of each statement that may change a tcp_* setting for the session, when the client sends it to be run.
+	// A setting without a name stands for a reset of all. It is called within Sent, and may be nil.
+	SetsTCP func(sqltext.Setting)
 }
 
 // Tracker follows one session. It is not safe for concurrent use.

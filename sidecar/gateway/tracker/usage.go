@@ -42,7 +42,10 @@ type Usage struct {
 	NamesListen bool
 	// RunsProgram says that a statement may have had COPY run a program.
 	RunsProgram bool
+	// NamesSerializable says that a statement has had the word SERIALIZABLE, or may have got it as the value of a setting.
+	NamesSerializable bool
 
+	namesTCP         bool
 	mayChangeWatched bool
 	setsDefault      bool // a statement may have set one of keptDefaults
 	weakens          bool // a statement has named one of Weakening
@@ -57,6 +60,8 @@ func (u *Usage) statement(s *statement, words sqltext.Words, parsed bool) (e sql
 	s.mark(mutes, words.NamesMute)
 	u.mayMute, u.weakens = u.mayMute || words.NamesMute, u.weakens || words.NamesCommit
 	u.NamesListen, u.RunsProgram = u.NamesListen || words.NamesListen, u.RunsProgram || words.RunsProgram
+	u.NamesSerializable, u.namesTCP = u.NamesSerializable || words.NamesSerializable, u.namesTCP || words.NamesTCP
+	s.mark(setsTCP, words.NamesTCP || words.Resets)
 	u.setsDefault = u.setsDefault || words.NamesDefault && words.Sets
 	s.analysis.EachCall(u.Calls.Add)
 	if s.cut {
@@ -72,6 +77,7 @@ func (u *Usage) statement(s *statement, words sqltext.Words, parsed bool) (e sql
 // boundValues takes the body of a Bind in lower case, whose values may be names of settings.
 func (u *Usage) boundValues(lower []byte, cut bool) {
 	u.mayMute = u.mayMute || cut || bytes.Contains(lower, []byte(muteSetting))
+	u.NamesSerializable = u.NamesSerializable || bytes.Contains(lower, []byte("serializable"))
 	u.weakens = u.weakens || slices.ContainsFunc(Weakening, func(name string) bool { return bytes.Contains(lower, []byte(name)) })
 }
 
