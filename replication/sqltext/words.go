@@ -25,7 +25,7 @@ type Words struct {
 	NamesLevel   bool // both parts of quorate.read
 	NamesTCP     bool // a setting for keepalives, or tcp_user_timeout
 
-	NamesSerializable bool
+	NamesSerializable bool // the word stands anywhere, or the text may set default_transaction_isolation
 
 	Screened    bool // NOTIFY, pg_notify, xmin or EXECUTE: a follower may refuse the text whatever the catalogs have
 	CallsOwn    bool // DO, or a call of something other than the most common functions of PostgreSQL
@@ -93,6 +93,8 @@ func (w *Words) search(text string) {
 			w.NamesTCP = true
 		case "serializable":
 			w.NamesSerializable = true
+		case "default_transaction_isolation":
+			w.NamesSerializable = w.NamesSerializable || w.Sets
 		case "quorate":
 			quorate = true
 		case "read":

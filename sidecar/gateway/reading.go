@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -151,7 +152,7 @@ func (g *Gateway) beginReading(s *session) error {
 		s.track.UseGuard(s.guard)
 	}
 	if screened || s.request.Writes && s.database == g.first {
-		s.reading.crossing = &crossing{}
+		s.reading.crossing = &crossing{serializable: bytes.Contains(s.backend.Greeting, localserver.SerializableMarker)}
 	}
 	return err
 }

@@ -68,7 +68,8 @@ func (s screen) Paths(works []sqltext.Work) []*graph.Path {
 
 // A request on listen.postgres waits until its server has caught up in the other shards that it reads, unless the session has
 // chosen a level. Package reach says which these are, and what must be refused. That needs the session's search path.
-// A session on listen.postgres_read gets its path in the same way, but only while a name that a follower may refuse is ambiguous.
+// A session on listen.postgres_read gets its path in the same way, but only while a name that a follower may refuse is ambiguous, or
+// once the session may use SERIALIZABLE.
 // See docs/decisions/gateway.md#reads.
 
 // crossing is what a session needs for that. session.mu guards it.
@@ -76,6 +77,8 @@ type crossing struct {
 	statements *reach.Session // nil: nothing depends on the search path
 	midway     bool           // the client has sent something while that was nil
 	reached    bool           // a request that the server has not answered reads other shards
+
+	serializable bool // the session is on listen.postgres_read, and has begun with that default
 }
 
 // world returns what the reach of the session's statements depends on now. The placement is nil if nothing depends on the
@@ -90,17 +93,43 @@ func (s *session) world() (world reach.World, placement *routing.Placement) {
 			world, placement = reach.World{Graph: s.database.newestGraph(), LogOf: now.LogOf, Own: now.LogAt(s.place), Waits: !s.choseLevel()}, now
 		}
 	default:
-		if survey := s.database.routines.Load(); survey != nil && len(survey.Hazards().Ambiguous()) > 0 && !g.leaders.LeadsAll(g.cfg.Region.Region) {
-			oneLog := func(string) string { return "" } // a reader waits for no shard
-			world, placement = reach.World{Graph: survey.Graph(), LogOf: oneLog, Ambiguous: survey.Hazards().Ambiguous()}, g.leaders.Placement()
-		}
+		world, placement = s.readerWorld()
 	}
 	if placement == nil {
 		c.statements = nil
 	} else if c.statements == nil {
 		c.statements = reach.NewSession(s.track, c.midway)
+		if !s.request.Writes && !s.track.Quiet() { // The message that names SERIALIZABLE may follow a BEGIN that has no answer yet.
+			c.statements.Settle(tracker.InBlock)
+		}
 	}
 	return world, placement
+}
+
+// readerWorld is world for a session on listen.postgres_read, which waits for no shard.
+func (s *session) readerWorld() (reach.World, *routing.Placement) {
+	g, here := s.reading.gateway, screen{s.reading.gateway, s}
+	world := reach.World{Reader: true, LogOf: func(string) string { return "" }, Ambiguous: here.hazards().Ambiguous()}
+	serializable := s.reading.crossing.serializable || s.track.Usage().NamesSerializable
+	if len(world.Ambiguous) == 0 && !serializable {
+		return reach.World{}, nil
+	}
+	some, all := here.LeadsShards()
+	if all {
+		return reach.World{}, nil
+	}
+	if survey := s.database.routines.Load(); survey != nil {
+		world.Graph = survey.Graph()
+	}
+	if world.Follows = !some || s.database != g.first; serializable && !world.Follows {
+		world.LogOf = func(schema string) string {
+			if here.Leads(schema) {
+				return world.Own
+			}
+			return "a log that another region leads"
+		}
+	}
+	return world, g.leaders.Placement()
 }
 
 // guard is the session's tracker.Guard.

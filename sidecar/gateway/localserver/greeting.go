@@ -7,6 +7,7 @@ import (
 
 	"quorate/replication/entry"
 	"quorate/replication/internals"
+	"quorate/replication/sqltext"
 	"quorate/sidecar/gateway/keepalive"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/postgres/pgwire"
@@ -44,15 +45,26 @@ func DatabaseIn(greeting []byte) (id entry.Database) {
 	return id
 }
 
-// keepalive returns the tcp_* settings with which the session begins.
-func (a *localAttempt) keepalive() (settings keepalive.Settings) {
-	for _, d := range a.password.TCP {
-		if d.Database == "" || d.Database == a.target.name {
-			settings.Set(d.Name, d.Value)
+// SerializableMarker is in the greeting of a session for reads whose transactions are SERIALIZABLE by default.
+var SerializableMarker = pgwire.Frame(pgwire.ParameterStatus, []byte("quorate.serializable\x00on\x00"))
+
+// settingMarkers returns the messages that name the settings with which the session begins.
+func (a *localAttempt) settingMarkers() []byte {
+	const isolation = "default_transaction_isolation"
+	var tcp keepalive.Settings
+	level, named := pgwire.Setting(a.request.Parameters, isolation)
+	for _, d := range a.password.Initial {
+		if d.Database != "" && d.Database != a.target.name {
+			continue
+		}
+		if tcp.Set(d.Name, d.Value); d.Name == isolation && !named {
+			level = d.Value
 		}
 	}
-	settings.SetAtStartup(a.request.Parameters)
-	return settings
+	if tcp.SetAtStartup(a.request.Parameters); !a.request.Writes && sqltext.IsolationNamed(level) == sqltext.Serializable {
+		return append(tcp.Marker(), SerializableMarker...)
+	}
+	return tcp.Marker()
 }
 
 // ReadOnlySession begins the warning of a leader that has made a session read-only because its database is not replicated.

@@ -360,7 +360,7 @@ func (a *localAttempt) loginAt(ctx context.Context, address way, proof *routing.
 	}
 	b.Greeting = append(b.Greeting, lostMarkers(a.local.prober.Report())...)
 	b.Greeting = append(b.Greeting, a.target.markers()...)
-	b.Greeting = append(b.Greeting, a.keepalive().Marker()...)
+	b.Greeting = append(b.Greeting, a.settingMarkers()...)
 	if !pgwire.IsReplication(a.request.Parameters) {
 		handled := serverconn.New(conn)
 		clients := commands{local: a.local, key: b.Key, database: a.target.name, writes: a.request.Writes, replicated: a.target.replicated}

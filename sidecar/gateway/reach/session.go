@@ -59,6 +59,8 @@ type pass struct {
 	awaits   bool // the messages end within a request, whose rest may run any statement
 	offence  offence
 	assuming bool // the server does not get the messages yet
+
+	unordered bool // a SERIALIZABLE statement reads what another region writes, so no serial order may have its result
 }
 
 // Settle takes the state of the transaction, as in ReadyForQuery, when the server owes no answer.
@@ -95,10 +97,25 @@ func (s *Session) knows(world World) bool {
 // Sent takes a message that the server gets. It returns the ErrorResponse that the client gets instead of its result; nil: none.
 func (s *Session) Sent(world World, m tracker.Message) []byte {
 	p := pass{Session: s, world: world, at: &s.standing}
-	if p.message(m); p.offence.table == nil {
+	switch p.message(m); {
+	case world.Reader && p.unordered && m.Kind != pgwire.FunctionCall:
+		return notSerializable(s.standing.usualLevel == sqltext.Serializable)
+	case world.Reader || p.offence.table == nil:
 		return nil
 	}
 	return p.offence.response(world.LogOf(p.offence.table.Schema))
+}
+
+// notSerializable returns the ErrorResponse for a SERIALIZABLE snapshot in a follower. The detail and the hints are a hot standby's.
+func notSerializable(byDefault bool) []byte {
+	why := pgproto3.ErrorResponse{Severity: "ERROR", SeverityUnlocalized: "ERROR", Code: refusal.CodeNotSupported,
+		Message: "cannot use serializable mode in a region that does not lead", Hint: "You can use REPEATABLE READ instead."}
+	if byDefault {
+		why.Detail = `"default_transaction_isolation" is set to "serializable".`
+		why.Hint = `You can use "SET default_transaction_isolation = 'repeatable read'" to change the default.`
+	}
+	message, _ := why.Encode(nil) // only a message of gigabytes fails
+	return message
 }
 
 // Learn takes the answer to Question.
@@ -227,6 +244,7 @@ func (p *pass) perform(work *sqltext.Work) {
 	if p.offence.table == nil {
 		p.offence = offence
 	}
+	p.unordered = p.unordered || work.Snapshot && p.at.level == sqltext.Serializable && (p.world.Follows || offence.table != nil)
 	if !p.at.fixed() {
 		p.plan.Logs, p.plan.All = append(p.plan.Logs, w.logs...), p.plan.All || w.opaque || w.unknown
 	}

@@ -18,6 +18,10 @@ type World struct {
 	Own   string // the log of the session
 	Waits bool   // the session has chosen no level of reading
 
+	// Reader says that the session is on listen.postgres_read. It may lock any row, and Own stands for all logs that its region leads.
+	Reader bool
+	// Follows says that a reader's region leads no log of the database.
+	Follows bool
 	// Ambiguous has further names for which the caller needs the search path.
 	Ambiguous map[sqltext.Name]bool
 }

@@ -136,7 +136,7 @@ func (t *Tracker) AfterLoss(f Findings) Plan {
 	case !plainEnd:
 		return Plan{Absent: !inner, Reason: "its request ends a transaction and does more"}
 	case only == sqltext.Rollback:
-		return Plan{Action: Succeed, Unconfirmed: t.status == inBlock}
+		return Plan{Action: Succeed, Unconfirmed: t.status == InBlock}
 	}
 	return Plan{Action: Fail, Attempted: true}
 }
@@ -153,7 +153,7 @@ func (t *Tracker) inLog(f Findings, commands []sqltext.Command, plainCommit bool
 	// Another id than the announced one, or one in a session that another client has had, may be of an earlier transaction.
 	own := announced || !t.loss.running && (!t.loss.reused || t.open.announced != "")
 	one := t.status == Idle && !slices.ContainsFunc(commands, func(c sqltext.Command) bool { return c != sqltext.Data })
-	if last := len(commands) - 1; t.status == inBlock && last >= 0 {
+	if last := len(commands) - 1; t.status == InBlock && last >= 0 {
 		one = commands[last] == sqltext.Commit && slices.IndexFunc(commands, sqltext.Command.Ends) == last
 	}
 	committed := own && one && t.open.single()

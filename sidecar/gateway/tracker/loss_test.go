@@ -12,14 +12,14 @@ import (
 func TestTagWithoutAnnouncement(t *testing.T) {
 	tagged := &pgproto3.NoticeResponse{Code: sqlnotice.TagSent, Message: "7"}
 	done := &pgproto3.CommandComplete{CommandTag: []byte("SELECT 1")}
-	for status, want := range map[byte]Plan{Idle: {Action: Resend, Attempted: true}, inBlock: {Action: Succeed, Committed: true}} {
+	for status, want := range map[byte]Plan{Idle: {Action: Resend, Attempted: true}, InBlock: {Action: Succeed, Committed: true}} {
 		track := New(Options{Writes: true, Keeps: true})
 		track.Sent(encode(t, &pgproto3.Query{String: "SELECT pg_logical_emit_message(true, 'a', 'b')"}))
 		answer := encode(t, done, &pgproto3.ReadyForQuery{TxStatus: status})
 		if pass, _, _ := track.Received(append(encode(t, tagged), answer...)); string(pass) != string(answer) {
 			t.Errorf("the client gets %q", pass)
 		}
-		track.Sent(encode(t, &pgproto3.Query{String: map[byte]string{Idle: "INSERT INTO t VALUES (1)", inBlock: "COMMIT"}[status]}))
+		track.Sent(encode(t, &pgproto3.Query{String: map[byte]string{Idle: "INSERT INTO t VALUES (1)", InBlock: "COMMIT"}[status]}))
 		if got := track.AfterLoss(Findings{Last: 7}); got != want {
 			t.Errorf("in status %c the plan is %+v, want %+v", status, got, want)
 		}
@@ -43,7 +43,7 @@ func TestCommandsOnDatabasesAreNotGuessed(t *testing.T) {
 		track := New(Options{Writes: true, Keeps: true})
 		for _, tag := range tc.before {
 			track.Sent(encode(t, &pgproto3.Query{String: tag}))
-			track.Received(encode(t, &pgproto3.CommandComplete{CommandTag: []byte(tag)}, &pgproto3.ReadyForQuery{TxStatus: inBlock}))
+			track.Received(encode(t, &pgproto3.CommandComplete{CommandTag: []byte(tag)}, &pgproto3.ReadyForQuery{TxStatus: InBlock}))
 		}
 		track.Sent(encode(t, &pgproto3.Query{String: tc.open}))
 		if got := track.AfterLoss(Findings{}); got.Action != tc.want || got.Absent || got.Committed {

@@ -68,7 +68,7 @@ func (l *lostBlock) reword(r request, message []byte) []byte {
 			return lostError
 		}
 	case kind == readyForQuery && l.untold:
-		return slices.Concat(message[:headerBytes], []byte{inBlock})
+		return slices.Concat(message[:headerBytes], []byte{InBlock})
 	}
 	return nil
 }

@@ -51,7 +51,7 @@ const headerBytes = pgwire.HeaderBytes
 const (
 	Idle    = 'I'
 	Failed  = 'E'
-	inBlock = 'T'
+	InBlock = 'T'
 )
 
 // Options say what kind of session is tracked.

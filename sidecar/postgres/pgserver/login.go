@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -43,9 +44,9 @@ type Verifier struct {
 	Keep string
 	// Read is what they set quorate.read to; empty: nothing.
 	Read string
-	// TCP are the tcp_* settings with which the role's sessions begin: first the server's, and then those of ALTER ROLE and
-	// ALTER DATABASE. A later one overrides an earlier one.
-	TCP []Default
+	// Initial has the values of initialSettings with which the role's sessions begin: first the server's, and then the values from
+	// ALTER ROLE and ALTER DATABASE. A later one overrides an earlier one.
+	Initial []Default
 	// Exists says whether the server has the role.
 	Exists bool
 	// Loaded is when the connection that has asked last read the server's files.
@@ -53,6 +54,9 @@ type Verifier struct {
 	// LogsConnections says whether the server has log_connections on.
 	LogsConnections bool
 }
+
+// initialSettings matches the names of the settings that a gateway must know before a session's first request.
+var initialSettings = regexp.MustCompile(`^(tcp_|default_transaction_isolation)`)
 
 // Default is a value with which sessions begin.
 type Default struct {
@@ -99,7 +103,7 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 	var stored, digest, defaults, keep, read string
 	var exists, expired, logs bool
 	var loaded time.Time
-	var tcp []Default
+	var initial []Default
 	iterations := iterationsDefault
 	err = db.withLogins(ctx, func(conn *pgx.Conn) error {
 		err := conn.QueryRow(ctx, `SELECT r.oid IS NOT NULL, coalesce(r.rolpassword, ''), coalesce(r.rolvaliduntil < now(), false),
@@ -116,23 +120,23 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 				(SELECT jsonb_agg(jsonb_build_object('database', d.datname, 'name', split_part(c, '=', 1), 'value', split_part(c, '=', 2))
 						ORDER BY s.setrole <> 0, s.setdatabase <> 0)
 					FROM pg_db_role_setting s LEFT JOIN pg_database d ON d.oid = s.setdatabase, unnest(s.setconfig) c
-					WHERE s.setrole IN (0, r.oid) AND starts_with(c, 'tcp_')),
+					WHERE s.setrole IN (0, r.oid) AND c ~ '`+initialSettings.String()+`'),
 				lower(current_setting('log_connections') COLLATE "C") NOT IN ('', 'off', 'false', 'no', '0') -- a list from version 18 on
 			FROM (VALUES (true)) one LEFT JOIN pg_authid r ON r.rolname = $1`, role, iterationsDefault, login, db.DatabaseName(), config.KeepSetting).
-			Scan(&exists, &stored, &expired, &iterations, &digest, &defaults, &keep, &read, &loaded, &tcp, &logs)
-		if err == nil && !loaded.Equal(db.tcpLoaded) {
-			if db.tcp, err = readTCP(ctx, conn); err == nil {
-				db.tcpLoaded = loaded
+			Scan(&exists, &stored, &expired, &iterations, &digest, &defaults, &keep, &read, &loaded, &initial, &logs)
+		if err == nil && !loaded.Equal(db.initialLoaded) {
+			if db.initial, err = readInitial(ctx, conn); err == nil {
+				db.initialLoaded = loaded
 			}
 		}
-		tcp = slices.Concat(db.tcp, tcp)
+		initial = slices.Concat(db.initial, initial)
 		return err
 	})
 	if err != nil {
 		return v, "", fmt.Errorf("read the password's verifier: %w", err)
 	}
 	v, ok := ParseVerifier(stored)
-	v.LogsConnections, v.TCP = logs, tcp
+	v.LogsConnections, v.Initial = logs, initial
 	v.Login, v.Defaults, v.Keep, v.Read, v.Exists, v.Loaded = digest, defaults, keep, read, exists, loaded
 	switch {
 	case ok && !expired:
@@ -153,16 +157,18 @@ func (db *Server) Verifier(ctx context.Context, role, secret string, login bool)
 	return v, why, nil
 }
 
-// readTCP returns the server's own tcp_* settings. The session cannot show them: it has fixed one, and on a Unix socket all seem to be zero.
-func readTCP(ctx context.Context, conn *pgx.Conn) ([]Default, error) {
-	rows, _ := conn.Query(ctx, `SELECT '', name, setting FROM pg_file_settings WHERE error IS NULL AND name ILIKE 'tcp\_%' ORDER BY seqno`)
+// readInitial returns the server's own values of initialSettings. The session cannot show them, because the sidecar has fixed some,
+// and because all tcp_* settings seem to be zero on a Unix socket.
+func readInitial(ctx context.Context, conn *pgx.Conn) ([]Default, error) {
+	rows, _ := conn.Query(ctx, `SELECT '', lower(name COLLATE "C"), setting FROM pg_file_settings WHERE error IS NULL AND name ~* $1 ORDER BY seqno`,
+		initialSettings.String())
 	all, err := pgx.CollectRows(rows, pgx.RowToStructByPos[Default])
 	if err != nil {
 		return nil, err
 	}
 	arguments, err := pgsession.CommandLine(ctx, conn)
 	for name, value := range arguments {
-		if strings.HasPrefix(name, "tcp_") {
+		if initialSettings.MatchString(name) {
 			all = append(all, Default{Name: name, Value: value})
 		}
 	}

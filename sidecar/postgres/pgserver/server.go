@@ -72,8 +72,9 @@ type common struct {
 
 	loginsTurn chan struct{} // holds a token while logins is used
 	logins     *pgx.Conn     // the same, to read verifiers of passwords
-	tcp        []Default     // the server's tcp_* settings, under loginsTurn
-	tcpLoaded  time.Time     // when the server had last read its files as tcp was read
+
+	initial       []Default // see readInitial; loginsTurn guards it
+	initialLoaded time.Time // the server's pg_conf_load_time when initial was read
 }
 
 // ServerVersion returns the version that the server reported last; empty if it was

@@ -1,0 +1,124 @@
+package gateway
+
+import (
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"quorate/sidecar/gateway/refusal"
+	"quorate/test/eventually"
+)
+
+func extendedRequest(sql string, values ...[]byte) []pgproto3.FrontendMessage {
+	return []pgproto3.FrontendMessage{&pgproto3.Parse{Query: sql}, &pgproto3.Bind{Parameters: values}, &pgproto3.Execute{}}
+}
+
+func TestFollowerRefusesSerializableSnapshots(t *testing.T) {
+	t.Parallel()
+	s := &screenScene{regions: start(t), t: t}
+	s.gateways["r2"].FollowSchema(s.changes.Load)
+	s.define("CREATE SCHEMA eu", "CREATE TABLE eu.orders ()", "CREATE TABLE accounts ()", "GRANT pg_read_all_data TO client")
+	for _, part := range []struct {
+		name string
+		run  func()
+	}{{"generated", s.generatedIsolation}, {"pipelines", s.isolationInPipelines}, {"defaults", s.isolationByDefault}, {"shards", s.isolationBesideShards}} {
+		t.Run(part.name, func(t *testing.T) { s.t = t; part.run() })
+	}
+}
+
+// generatedIsolation gives the same statements to the leader and the follower. The follower must refuse a query exactly if the
+// leader runs it under SERIALIZABLE.
+func (s *screenScene) generatedIsolation() {
+	random := rand.New(rand.NewPCG(1, 2))
+	forms := []string{"BEGIN", "BEGIN ISOLATION LEVEL %", "START TRANSACTION READ ONLY, ISOLATION LEVEL %", "SET TRANSACTION ISOLATION LEVEL %",
+		"SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL %", "SET default_transaction_isolation = '%'",
+		"SET LOCAL default_transaction_isolation = '%'", "RESET default_transaction_isolation", "RESET ALL", "COMMIT", "ROLLBACK", "COMMIT AND CHAIN", "", ""}
+	refused := 0
+	for session := range 12 {
+		options := []string{"", "", "default_transaction_isolation=serializable"}[session%3]
+		leader, follower := s.reader("r1", options), s.reader("r2", options)
+		var sent []string
+		for range 40 {
+			sql := strings.Replace(forms[random.IntN(len(forms))], "%", []string{"serializable", "repeatable read", "read committed"}[random.IntN(3)], 1)
+			if sql == "" {
+				sql = "SELECT current_setting('transaction_' || 'isolation')"
+			}
+			sent = append(sent, sql)
+			want, _ := leader.ask(sql)
+			var got []string
+			if random.IntN(2) == 0 {
+				got, _ = follower.ask(sql)
+			} else {
+				follower.send(append(extendedRequest(sql), &pgproto3.Sync{})...)
+				got, _ = follower.answer()
+			}
+			code := codeIn(want)
+			if slices.Contains(want, "D [serializable]") {
+				code, refused = refusal.CodeNotSupported, refused+1
+			}
+			if codeIn(got) != code {
+				s.t.Fatalf("with %q, after %q the follower answers %q, and the leader %q", options, sent, got, want)
+			}
+			if code != "" {
+				leader.ask("ROLLBACK")
+				follower.ask("ROLLBACK")
+			}
+		}
+		leader.conn.Close()
+		follower.conn.Close()
+	}
+	if refused < 10 {
+		s.t.Errorf("only %d queries were serializable", refused)
+	}
+}
+
+// isolationInPipelines has new sessions, in which the gateway first hears of the level within a request.
+func (s *screenScene) isolationInPipelines() {
+	s.expect(s.reader("r2", ""), refusal.CodeNotSupported, "BEGIN ISOLATION LEVEL SERIALIZABLE; TABLE accounts; COMMIT")
+	s.expect(s.reader("r2", ""), "", "SELECT 'serializable'", "TABLE accounts", "BEGIN READ WRITE; SELECT FROM pg_class LIMIT 1; COMMIT")
+	for _, first := range [][]pgproto3.FrontendMessage{
+		slices.Concat(extendedRequest("BEGIN"), extendedRequest("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")),
+		extendedRequest("SELECT set_config($1, $2, false)", []byte("default_transaction_isolation"), []byte("serializable")),
+		extendedRequest("SELECT set_config('default_transaction_isolation', $1, false)", []byte("serializable")),
+	} {
+		client := s.reader("r2", "")
+		client.send(append(first, &pgproto3.Sync{})...)
+		if got, _ := client.answer(); codeIn(got) != "" {
+			s.t.Errorf("choosing the level gets %q", got)
+		}
+		s.expect(client, refusal.CodeNotSupported, "TABLE accounts")
+	}
+}
+
+func (s *screenScene) isolationByDefault() {
+	for _, target := range []string{"ROLE client", "DATABASE app", "SYSTEM"} {
+		s.exec(s.t, "ALTER "+target+" SET default_transaction_isolation = serializable")
+		s.reload(s.t)
+		conn := connect(s.t, s.readDSN("r2", "client:secret"))
+		_, err := conn.Exec(s.t.Context(), "TABLE accounts")
+		if code(err) != refusal.CodeNotSupported || !strings.Contains(hint(err), "SET default_transaction_isolation = 'repeatable read'") {
+			s.t.Errorf("after ALTER %s a query gets %v, with the hint %q", target, err, hint(err))
+		}
+		s.expect(s.reader("r2", ""), "", "SET default_transaction_isolation = 'repeatable read'", "TABLE accounts")
+		s.expect(s.reader("r1", ""), "", "TABLE accounts")
+		s.exec(s.t, "ALTER "+target+" RESET default_transaction_isolation")
+		s.reload(s.t)
+	}
+}
+
+func (s *screenScene) isolationBesideShards() {
+	s.place("eu", "eu", "r2")
+	for _, g := range s.gateways {
+		g.awaitSurvey(s.t.Context(), g.first)
+		eventually.True(s.t, time.Minute, "the shard is known", func() bool { leader, _, _ := g.leaders.Get("eu"); return leader.Region == "r2" })
+	}
+	for region, tables := range map[string][2]string{"r1": {"accounts", "eu.orders"}, "r2": {"eu.orders", "accounts"}} {
+		client := s.reader(region, "default_transaction_isolation=serializable")
+		s.expect(client, "", "TABLE "+tables[0])
+		s.expect(client, refusal.CodeNotSupported, "TABLE "+tables[1])
+	}
+}
