@@ -316,26 +316,9 @@ func (db *Server) encrypt(ctx context.Context, a ClientAddress, conn net.Conn) (
 			return nil, errNoTLS
 		}
 	}
-	encrypted, err := db.tlsClient(ctx, conn, a.encryption)
+	encrypted, err := pgsession.TLSClient(ctx, &db.base.Config, conn, a.encryption)
 	if err != nil {
 		return nil, err
 	}
 	return encrypted, encrypted.HandshakeContext(ctx)
-}
-
-// tlsClient is tls.Client with the client certificate of postgres.dsn. pgx adds that certificate to a configuration only within an
-// attempt to connect, and reads its files again each time. So an attempt begins, and gives up its connection before it sends anything.
-func (db *Server) tlsClient(ctx context.Context, conn net.Conn, encryption *tls.Config) (encrypted *tls.Conn, err error) {
-	attempt := db.base.Config
-	attempt.Host, attempt.Fallbacks, attempt.TLSConfig, attempt.SSLNegotiation = "/", nil, encryption, "direct" // A path needs no lookup.
-	attempt.DialFunc = func(context.Context, string, string) (net.Conn, error) { return conn, nil }
-	attempt.AfterNetConnect = func(_ context.Context, _ *pgconn.Config, made net.Conn) (net.Conn, error) {
-		encrypted = made.(*tls.Conn)
-		closed, _ := net.Pipe()
-		return closed, closed.Close()
-	}
-	if _, err = pgconn.ConnectConfig(ctx, &attempt); encrypted == nil {
-		return nil, err
-	}
-	return encrypted, nil
 }
