@@ -3,11 +3,14 @@ package shard
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"time"
 
 	"quorate/paxosgroup"
 	"quorate/replication/entry"
+	"quorate/sidecar/shard/shardlog"
+	"quorate/sidecar/status/admin"
 )
 
 // MustStartOver reports whether a shard proposes again what was captured and not chosen.
@@ -102,4 +105,212 @@ func (s *Shard) Gather(ctx context.Context, term paxosgroup.Ballot, p entry.Payl
 	st.term, st.Traced = term, s.set.tracer != nil && s.set.tracer.Sampled(s.commits.traced(s.database.Incarnation(), 0, term, p.Header))
 	g.stamps = append(g.stamps, st)
 	return nil
+}
+
+// The leader sends a large transaction in pieces while it runs. Its writer is slowed while the log or the followers
+// are further behind than these bounds. They leave the network and replay enough to do, and take them well under a second.
+const (
+	unchosenBytesMax    = 2 << 20
+	unappliedBytesMax   = 8 << 20
+	unappliedChangesMax = 30_000
+	unappliedPiecesMax  = 256
+)
+
+// sending is what the leader knows of its pieces in the present term. mu guards it.
+type sending struct {
+	attempts map[uint64]attempt // of the present stream, until the log has their end
+	unchosen int                // bytes
+	chosen   uint64             // pieces
+	window   []chosenPiece      // the newest ones, which followers need not have applied yet
+	due      paxosgroup.Slot    // of the last piece before these
+}
+
+// attempt is a transaction whose pieces this region has proposed.
+type attempt struct {
+	term  paxosgroup.Ballot
+	xid   uint64
+	bytes int64
+	ends  bool // capture is about to propose its end, or has done so
+}
+
+type chosenPiece struct {
+	slot           paxosgroup.Slot
+	bytes, changes int
+}
+
+// learn takes in an effective entry of this region.
+func (se *sending) learn(slot paxosgroup.Slot, p *entry.Payload) {
+	if p.Type != entry.TypePiece {
+		if p.Type == entry.TypeCommit || p.Type == entry.TypeGivenUp {
+			delete(se.attempts, p.Attempt)
+		}
+		return
+	}
+	se.chosen++
+	se.unchosen = max(0, se.unchosen-len(p.Body))
+	se.window = append(se.window, chosenPiece{slot, len(p.Body), int(p.Header.Changes)})
+	var bytes, changes int
+	for i, piece := range slices.Backward(se.window) {
+		if bytes, changes = bytes+piece.bytes, changes+piece.changes; bytes > unappliedBytesMax || changes > unappliedChangesMax || len(se.window)-i > unappliedPiecesMax {
+			se.due, se.window = piece.slot, slices.Delete(se.window, 0, i+1)
+			return
+		}
+	}
+}
+
+// PiecesChosen counts this region's pieces in the present term. The caller holds mu.
+func (s *Shard) PiecesChosen() uint64 { return s.view.sending.chosen }
+
+// ProposePiece proposes a piece, after all that was gathered, and returns the number of its entry; 0 if this
+// region may not, or not in the term of the earlier ones. Only capture calls it.
+func (s *Shard) ProposePiece(ctx context.Context, p entry.Payload) (uint64, error) {
+	s.shedPieces()
+	s.mu.Lock()
+	term := s.role.proposing
+	may := !term.IsZero() && !s.account.Unproposed && s.TermOfPieces(p.Attempt) == term
+	if p.Fragment == 1 {
+		// The server may send a transaction again that the log has. One below the horizon can never get there.
+		may = !term.IsZero() && !s.account.Unproposed && p.Header.Xid >= s.Horizon() &&
+			!slices.Contains(s.account.Own.Xids(0, math.MaxUint64, p.Header.Xid), p.Header.Xid)
+	}
+	if may {
+		s.view.sending.add(&p, term)
+	}
+	s.mu.Unlock()
+	if !may {
+		return 0, nil
+	}
+	if err := s.Gather(ctx, term, p, nil); err != nil {
+		return 0, err
+	}
+	if err := s.Propose(ctx); err != nil {
+		return 0, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.account.Unproposed {
+		return 0, nil
+	}
+	s.set.waits.recorder.Piece(&p, time.Now())
+	return s.account.ProposedAs, nil
+}
+
+// add counts a piece that is about to be proposed.
+func (se *sending) add(p *entry.Payload, term paxosgroup.Ballot) {
+	if se.attempts == nil {
+		se.attempts = make(map[uint64]attempt)
+	}
+	se.attempts[p.Attempt] = attempt{term: term, xid: p.Header.Xid, bytes: se.attempts[p.Attempt].bytes + int64(len(p.Body))}
+	se.unchosen += len(p.Body)
+}
+
+// disown makes orphans of the attempts whose end is not on its way, and returns the largest; nil if there is none.
+func (se *sending) disown() (largest *attempt) {
+	for id, a := range se.attempts {
+		if a.ends {
+			continue
+		}
+		if delete(se.attempts, id); largest == nil || a.bytes > largest.bytes {
+			largest = &a
+		}
+	}
+	return largest
+}
+
+// TermOfPieces returns the term in which this log has the pieces of an attempt; zero if it has none. The caller holds mu.
+func (s *Shard) TermOfPieces(attempt uint64) paxosgroup.Ballot {
+	return s.view.sending.attempts[attempt].term
+}
+
+// ConcludePieces is TermOfPieces for capture, which then proposes the attempt's end. Nothing else gives it up
+// from now on, because the logs would drop pieces that its commit refers to. The caller holds mu.
+func (s *Shard) ConcludePieces(attempt uint64) paxosgroup.Ballot {
+	a, ok := s.view.sending.attempts[attempt]
+	if ok {
+		a.ends = true
+		s.view.sending.attempts[attempt] = a
+	}
+	return a.term
+}
+
+// GiveUpOrphans gives up the attempts in this region's term that are of earlier streams, or were disowned. Nothing
+// else would end them before the term ends, and until then they keep the log from being truncated.
+func (s *Shard) GiveUpOrphans(ctx context.Context) error {
+	s.mu.Lock()
+	term := s.role.proposing
+	var orphans []shardlog.Run
+	if !term.IsZero() && term == s.view.term.ballot {
+		orphans = slices.DeleteFunc(s.view.runs.Open(), func(r shardlog.Run) bool { return !s.TermOfPieces(r.Attempt).IsZero() })
+	}
+	s.mu.Unlock()
+	for _, r := range orphans {
+		end := entry.Payload{Type: entry.TypeGivenUp, Header: entry.Header{Xid: r.Xid}, Attempt: r.Attempt}
+		if _, _, err := s.group.ProposeAll(ctx, term, [][]byte{end.Append(nil)}); err != nil && !errors.Is(err, paxosgroup.ErrNotLeader) {
+			return err
+		}
+	}
+	return nil
+}
+
+// Needs returns the slot after which a database that has all commits up to a slot needs the log.
+func (s *Shard) Needs(slot paxosgroup.Slot) paxosgroup.Slot {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.view.runs.Needs(slot)
+}
+
+// keptAfter returns the highest slot up to limit at which the log can be cut without dividing a transaction that
+// commits later than limit.
+func (v *logView) keptAfter(limit paxosgroup.Slot) paxosgroup.Slot {
+	return v.runs.Needs(v.large.Whole(limit))
+}
+
+// Backlog says what a writer of pieces should wait for.
+type Backlog struct {
+	Leads    bool     // this region takes writes
+	Unchosen bool     // a majority's log
+	Replay   []string // the databases of these regions, of which not all are needed
+}
+
+// PieceMeter measures how far other regions are behind the pieces of the logs that this region leads. The zero
+// value is ready for use.
+type PieceMeter struct{ shards map[*Shard]*pacer }
+
+// Measure leaves out the same databases as LagMeter does: those that would gain nothing from slower writes.
+func (m *PieceMeter) Measure(set *Set, now time.Time) (b Backlog) {
+	if m.shards == nil {
+		m.shards = make(map[*Shard]*pacer)
+	}
+	for _, s := range set.All() {
+		st := s.group.Status()
+		s.mu.Lock()
+		if st.Role == paxosgroup.Leader && s.role.state == admin.StateLeading {
+			b.Leads = true
+			if sending := &s.view.sending; len(sending.attempts) > 0 {
+				if m.shards[s] == nil {
+					m.shards[s] = &pacer{}
+				}
+				b.Unchosen = b.Unchosen || sending.unchosen > unchosenBytesMax
+				b.Replay = append(b.Replay, s.behindPieces(m.shards[s], st, now)...)
+			}
+		}
+		s.mu.Unlock()
+	}
+	slices.Sort(b.Replay)
+	b.Replay = slices.Compact(b.Replay)
+	return b
+}
+
+// behindPieces returns the voters that lack a piece which is due, if a majority does. The caller holds mu.
+func (s *Shard) behindPieces(p *pacer, st paxosgroup.Status, now time.Time) (regions []string) {
+	due, others := s.view.sending.due, s.followers(st)
+	if p.lag(st, others, now, func(applied paxosgroup.Slot) time.Duration { return s.view.chosenAt.lag(applied, due, now) }) == 0 {
+		return nil
+	}
+	for _, peer := range st.Peers {
+		if m, ok := st.Membership.Member(peer.ID); ok && m.Kind == paxosgroup.Voter && peer.Applied < due {
+			regions = append(regions, m.Region)
+		}
+	}
+	return regions
 }

@@ -8,12 +8,18 @@ import (
 	"slices"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"quorate/paxosgroup"
+	"quorate/replication/ahead"
+	"quorate/replication/catalog"
 	"quorate/replication/entry"
 	"quorate/replication/replay"
+	"quorate/sidecar/cluster"
 	"quorate/sidecar/shard/monitor"
 	"quorate/sidecar/shard/pacing"
 	"quorate/sidecar/shard/shardlog"
+	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/replaystop"
 )
 
@@ -387,4 +393,116 @@ func (se *Session) apply(ctx context.Context, work []replay.Transaction, incarna
 	se.shard.commits.traceApply(work, incarnations, begun, time.Now())
 	se.set.metrics.applied.Add(float64(len(work)))
 	return nil
+}
+
+// transaction returns what replay has to do for an entry in this region; nil if nothing.
+func (se *Session) transaction(d paxosgroup.Delivered) (*replay.Transaction, error) {
+	if d.Verdict != paxosgroup.Effective || d.Entry.Kind != paxosgroup.KindData || d.Entry.Incarnation == se.database.Incarnation() {
+		return nil, nil
+	}
+	if se.set.stoppages.Skips(se.database.Incarnation(), se.shard.stops.StopKey(), d.Slot) {
+		return nil, nil
+	}
+	tx, err := shardlog.ReplayTransaction(shardlog.SmallReads{Log: se.group}, d, entry.DatabaseOf(d.Entry.Payload))
+	if tx == nil || tx.Payload.Type == entry.TypePlacement && !se.shard.IsMain() && !se.openedElsewhere(tx.Payload.Placement) {
+		return nil, err
+	}
+	if fragments := tx.Fragments; fragments != nil {
+		commit := tx.Payload
+		tx.Fragments = func(yield func(body []byte) error) error {
+			err := fragments(se.shard.countFragments(d.Slot, commit, yield))
+			if _, lost := errors.AsType[*shardlog.TruncatedError](err); lost { // then only a newer image helps
+				return &replay.ConflictError{Slot: uint64(d.Slot), Want: "the log to have all pieces of the transaction", Err: err}
+			}
+			return err
+		}
+	}
+	return tx, nil
+}
+
+// endBuilds ends the index builds beside replay at an entry after which this region may take writes to
+// their tables: a hidden unique index could refuse a client's row. A promotion and a placement both
+// wait until replay has passed that entry.
+func (r *replayer) endBuilds(ctx context.Context, s step) error {
+	switch {
+	case s.Entry.Kind == paxosgroup.KindOpening:
+		return r.session.replays.EndBuilds(ctx, "a new term has begun")
+	case s.tx != nil && s.tx.Payload.Type == entry.TypePlacement:
+		return r.session.replay.EndBuilds(ctx, "a shard is being placed")
+	}
+	return nil
+}
+
+// AwaitsBuild reports whether the leader's CREATE INDEX CONCURRENTLY should wait for other regions.
+func (s *Shard) AwaitsBuild(token string) bool {
+	st := s.group.Status()
+	return s.followers(st).awaitBuild(token, cluster.DatabasesOf(st.Membership)/2)
+}
+
+// awaitBuild reports whether fewer voters than needed have built an index, and another one may yet.
+func (f followers) awaitBuild(token string, needed int) bool {
+	expected := false
+	for _, r := range f {
+		if !replays(r) || r.Kind != cluster.MemberKind(paxosgroup.Voter) {
+			continue
+		}
+		i := slices.IndexFunc(r.IndexBuilds, func(b admin.IndexBuild) bool { return b.Token == token })
+		switch {
+		case i < 0 || r.IndexBuilds[i].State == string(ahead.Building):
+			expected = true
+		case r.IndexBuilds[i].State == string(ahead.Complete):
+			needed--
+		}
+	}
+	return expected && needed > 0
+}
+
+// emptyWithin is how long clients' locks may keep unlogged tables from being emptied. Their
+// COMMIT may be waiting for the same step, because nothing is confirmed while a shard settles.
+const emptyWithin = 2 * time.Second
+
+// EmptyUnlogged empties the unlogged tables of a log that another region has led since this one
+// did. It runs before replay goes on. shut reports that it had to shut clients out.
+//
+// Where a shard changes its log, replay of that entry does the same: see catalog.ReplayUnlogged.
+func (se *Session) EmptyUnlogged(ctx context.Context) (shut bool, err error) {
+	se.mu.Lock()
+	// The database with which a cluster begins keeps its rows: no other region has led.
+	due := se.shard.Apart() && !se.shard.NoForeignTermSinceOpen() && !se.view.lastForeign.IsZero()
+	var spared []string
+	for _, s := range se.set.running[1:] {
+		if s.Apart() && s.NoForeignTermSinceOpen() {
+			spared = append(spared, s.name)
+		}
+	}
+	se.mu.Unlock()
+	if !due {
+		return false, nil
+	}
+	empty := func(within time.Duration) error {
+		return se.inEachDatabase(ctx, func(ctx context.Context, _ entry.Database, conn *pgx.Conn) error {
+			tables, err := catalog.EmptyUnlogged(ctx, conn, se.shard.name, spared, within)
+			if tables > 0 {
+				se.log.Info("unlogged tables emptied: another region takes their writes", "tables", tables)
+			}
+			return err
+		})
+	}
+	if err := empty(emptyWithin); !errors.Is(err, catalog.ErrTableInUse) {
+		return false, err
+	}
+	se.log.Warn("terminating all sessions: a client's lock keeps an unlogged table from being emptied")
+	if err := se.conn.BlockClients(ctx, se.shard); err != nil {
+		return true, err
+	}
+	return true, empty(0)
+}
+
+// openedElsewhere reports whether another region's entry in the log of a secondary shard begins
+// its writes after an unfold or a join. Replay then empties the unlogged tables, which have rows where main is
+// led. Earlier versions skipped such entries, so one may be read again after the writes came back.
+func (se *Session) openedElsewhere(p *entry.Placement) bool {
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	return (p.Step == entry.Opened || p.Step == entry.Admitted) && se.shard.Apart() && !se.shard.NoForeignTermSinceOpen()
 }

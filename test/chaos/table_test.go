@@ -127,7 +127,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "own entries are applied",
 		breaks: "replay applies the database's own commits, which it already holds",
 		edits: []edit{
-			{"sidecar/shard/transaction.go", "d.Entry.Kind != paxosgroup.KindData || d.Entry.Incarnation == se.database.Incarnation() {\n\t\treturn nil, nil", "d.Entry.Kind != paxosgroup.KindData || !ON && d.Entry.Incarnation == se.database.Incarnation() {\n\t\treturn nil, nil"},
+			{"sidecar/shard/replayer.go", "d.Entry.Kind != paxosgroup.KindData || d.Entry.Incarnation == se.database.Incarnation() {\n\t\treturn nil, nil", "d.Entry.Kind != paxosgroup.KindData || !ON && d.Entry.Incarnation == se.database.Incarnation() {\n\t\treturn nil, nil"},
 		},
 		faults: "kill",
 	},

@@ -5,13 +5,13 @@ var mutantsOfDisks = []mutant{
 	{
 		name:   "pieces take any room",
 		breaks: "a running transaction fills the logs of a majority, so that no entry can end it",
-		edits:  []edit{{"sidecar/shard/room.go", "\tif !lacks {\n", "\tif ON || !lacks {\n"}},
+		edits:  []edit{{"sidecar/shard/space.go", "\tif !lacks {\n", "\tif ON || !lacks {\n"}},
 		tests:  []string{"test/cluster TestTransactionOutgrowsTheLogs/while_it_runs"},
 	},
 	{
 		name:   "fragments take any room",
 		breaks: "a transaction that has committed fills the logs of a majority, and all writes stop",
-		edits:  []edit{{"sidecar/shard/room.go", "\tif !lacks || ", "\tif ON || !lacks || "}},
+		edits:  []edit{{"sidecar/shard/space.go", "\tif !lacks || ", "\tif ON || !lacks || "}},
 		tests:  []string{"test/cluster TestTransactionOutgrowsTheLogs/at_its_commit"},
 	},
 	{
@@ -23,7 +23,7 @@ var mutantsOfDisks = []mutant{
 	{
 		name:   "a commit loses its room",
 		breaks: "pieces are given up while the commit that refers to them is on its way",
-		edits:  []edit{{"sidecar/shard/pieces.go", "\t\tif a.ends {\n", "\t\tif !ON && a.ends {\n"}},
+		edits:  []edit{{"sidecar/shard/propose.go", "\t\tif a.ends {\n", "\t\tif !ON && a.ends {\n"}},
 		tests:  []string{"sidecar/shard TestPiecesOfACommitAreNotDisowned"},
 	},
 	{
@@ -41,7 +41,7 @@ var mutantsOfDisks = []mutant{
 	{
 		name:   "no hold yields at the brink",
 		breaks: "a forgotten transaction, or a server that is down, keeps the log until its disk is full",
-		edits:  []edit{{"sidecar/shard/budget.go", "\tif r.Bytes <= r.Budget.Brink {\n", "\tif ON || r.Bytes <= r.Budget.Brink {\n"}},
+		edits:  []edit{{"sidecar/shard/retention.go", "\tif r.Bytes <= r.Budget.Brink {\n", "\tif ON || r.Bytes <= r.Budget.Brink {\n"}},
 		tests:  []string{"test/cluster TestHoldsYieldBeforeTheDiskIsFull"},
 	},
 	{

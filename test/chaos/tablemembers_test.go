@@ -53,7 +53,7 @@ var mutantsOfMembers = []mutant{
 	{
 		name:   "a gateway that is down holds the log",
 		breaks: "every region's log grows to log.max_bytes while a gateway is down",
-		edits:  []edit{{"sidecar/shard/holds.go", "|| cluster.IsGateway(s.cfg, member) {", "|| !ON && cluster.IsGateway(s.cfg, member) {"}},
+		edits:  []edit{{"sidecar/shard/retention.go", "|| cluster.IsGateway(s.cfg, member) {", "|| !ON && cluster.IsGateway(s.cfg, member) {"}},
 		tests:  []string{"sidecar/shard TestGatewayHoldsNoLog", "test/cluster TestGatewayMember"},
 	},
 }

@@ -16,7 +16,7 @@ var mutantsOfTenants = []mutant{
 	{
 		name:     "replay passes a need",
 		breaks:   "a region applies a shard's commits before the part of main's log that has their parents",
-		edits:    []edit{{"sidecar/shard/needs.go", "\tif after <= shown {\n", "\tif ON && p.Step == entry.Needs || after <= shown {\n"}},
+		edits:    []edit{{"sidecar/shard/foreignkeys.go", "\tif after <= shown {\n", "\tif ON && p.Step == entry.Needs || after <= shown {\n"}},
 		faults:   "slow links",
 		features: features{withShards, withTenants},
 	},

@@ -120,7 +120,7 @@
 //   - no fragment refers to a piece that was given up, or is of another term or log;
 //   - when the faults end, no transaction keeps a log that takes writes from being truncated.
 //
-// The leader's record of its attempts is written again here, after sidecar/shard/pieces.go. A truncation
+// The leader's record of its attempts is written again here, after sidecar/shard/propose.go. A truncation
 // hides entries from the sidecar, while consensus keeps them. Not modelled: pieces in further databases,
 // followers that apply pieces before the commit, guesses, the brake, and the measuring of room.
 //

@@ -11,7 +11,7 @@ import (
 	"quorate/sidecar/cluster/placement"
 )
 
-// In runs with joins, the operator gives schemas of main to shards that are apart. The steps follow sidecar/shard/joining.go.
+// In runs with joins, the operator gives schemas of main to shards that are apart. The steps follow sidecar/shard/definitions.go.
 
 // joinPoints are the steps of a join at which a fault can strike.
 var joinPoints = []string{

@@ -10,7 +10,7 @@ import (
 )
 
 // In runs with keys, some commits of main add a parent, and each commit of another shard refers to the newest parent that its
-// database shows. The steps follow sidecar/shard/needs.go.
+// database shows. The steps follow sidecar/shard/foreignkeys.go.
 
 func withKeys(p *shardPlan) {
 	p.refers, p.writeEvery, p.readEvery = true, 40*ms, time.Second

@@ -1,12 +1,15 @@
 package shard
 
 import (
+	"cmp"
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"quorate/paxosgroup"
 	"quorate/sidecar/cluster"
+	"quorate/sidecar/cluster/role"
 	"quorate/sidecar/cluster/succession"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/health"
@@ -128,4 +131,183 @@ func (tr *Transfers) askRivals(ctx context.Context, preferred string) (others []
 		others = append(others, rival)
 	}
 	return others
+}
+
+// Preferred is the region that should lead the shard. The caller does not hold mu.
+func (s *Shard) Preferred() string {
+	if s.IsMain() {
+		return s.cfg.Current().PreferredLeader
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.placed.Leader
+}
+
+// preference returns who should win an election in the shard's group now.
+func (tr *Transfers) preference() paxosgroup.Preference {
+	s := tr.shard
+	p := paxosgroup.Preference{Region: s.Preferred(), HandBack: s.cfg.Current().LeaderHandBack || !s.IsMain(), Turn: s.set.OwnHandicaps().Turn()}
+	if s.set.handicapsByName(p.Region).LosesPreference() {
+		p.Region = ""
+	}
+	return p
+}
+
+// followPreference keeps the group's preference at what the cluster record, main's log, the profiles, the comparison and the checks of the server say, until ctx ends.
+func (tr *Transfers) followPreference(ctx context.Context) error {
+	var told *paxosgroup.Preference
+	for {
+		_, _, placed := tr.shard.set.route(tr.shard.name)
+		changed, profiled, checked := tr.shard.cfg.Changed(), tr.shard.set.Profiles().Changed(), tr.shard.set.risk.changed()
+		if p := tr.preference(); told == nil || p != *told {
+			tr.shard.group.SetPreference(p)
+			told = &p
+		}
+		select {
+		case <-changed:
+		case <-placed:
+		case <-profiled:
+		case <-checked:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// Profiles is what elections need to know of the regions' servers. See package profile.
+type Profiles interface {
+	// StaleIndexes reports whether indexes of this region rest on a collation that has changed.
+	StaleIndexes() bool
+	// Newer reports whether a region runs a newer major version of PostgreSQL than some voter.
+	Newer(region string) bool
+	// Changed returns a channel that is closed when these answers may have changed.
+	Changed() <-chan struct{}
+}
+
+// alikeProfiles stands for servers of which nothing is known.
+type alikeProfiles struct{}
+
+func (alikeProfiles) StaleIndexes() bool       { return false }
+func (alikeProfiles) Newer(string) bool        { return false }
+func (alikeProfiles) Changed() <-chan struct{} { return nil }
+
+// Profiles returns what is known of the regions' servers.
+func (set *Set) Profiles() Profiles { return cmp.Or[Profiles](set.profiles, alikeProfiles{}) }
+
+// risk has the faults with which a region goes on working, but should not lead. The zero value has none.
+type risk struct {
+	mu        sync.Mutex    // no other lock is taken while it is held
+	on        bool          // this region's server has such a fault
+	closed    bool          // its pg_hba.conf would keep the applications out
+	differing []string      // the regions whose databases were found to differ from their leader's
+	own       string        // this region's name, if it knows by itself that it differs
+	next      chan struct{} // closed when one of these changes; nil if nobody waits for that
+}
+
+// SetAtRisk has this region campaign only after the others have had their chance, or ends that.
+func (set *Set) SetAtRisk(on bool) {
+	r := &set.risk
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if on != r.on {
+		r.on = on
+		r.announce()
+	}
+}
+
+// SetAdmitsNoOthers is SetAtRisk for a server that admits no other machine, while the leader's does.
+func (set *Set) SetAdmitsNoOthers(closed bool) {
+	r := &set.risk
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if closed != r.closed {
+		r.closed = closed
+		r.announce()
+	}
+}
+
+// SetDiffering names the regions whose databases differ from their leader's. They lead only if no other region does,
+// because a new leader makes its own values those of the cluster.
+func (set *Set) SetDiffering(regions []string) {
+	r := &set.risk
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !slices.Equal(regions, r.differing) {
+		r.differing = regions
+		r.announce()
+	}
+}
+
+// SetOwnDiffers is SetDiffering for what this region knows of its database without a comparison.
+func (set *Set) SetOwnDiffers(differs bool) {
+	own := ""
+	if differs {
+		own = set.cfg.Region
+	}
+	r := &set.risk
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if own != r.own {
+		r.own = own
+		r.announce()
+	}
+}
+
+// announce ends the waits for a change. The caller holds mu.
+func (r *risk) announce() {
+	if r.next != nil {
+		close(r.next)
+		r.next = nil
+	}
+}
+
+func (r *risk) differs(region string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Contains(r.differing, region) || r.own != "" && r.own == region
+}
+
+func (r *risk) is() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.on || r.closed
+}
+
+func (r *risk) changed() <-chan struct{} {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.next == nil {
+		r.next = make(chan struct{})
+	}
+	return r.next
+}
+
+// copiesLook is how often a region counts the copies of an adopted database.
+const copiesLook = 200 * time.Millisecond
+
+// AdoptedFrom returns the region whose database a recovery has adopted, while the first term waits for copies of it; otherwise "".
+func (set *Set) AdoptedFrom() string {
+	if set.recovered == nil || !set.recovered.AwaitsCopies {
+		return ""
+	}
+	if chosen, _ := set.main.group.Chosen(); chosen > set.main.RecoveredAt() { // a region has led since
+		return ""
+	}
+	return set.recovered.FromDatabase
+}
+
+// awaitsCopies reports whether no region may lead yet, because too few have the adopted database.
+// Only a region that has it asks. The caller does not hold mu.
+func (set *Set) awaitsCopies() bool {
+	if set.AdoptedFrom() == "" {
+		return false
+	}
+	main := set.main
+	members, copies := main.group.Status().Membership, 1
+	for _, r := range main.others.Latest(admin.RegionStatus{Name: main.cfg.Region}, members).Regions {
+		if r.Name != main.cfg.Region && r.FollowsLog() {
+			copies++
+		}
+	}
+	return !role.MayFollowAdoption(copies, cluster.Durability(members))
 }

@@ -14,6 +14,8 @@ import (
 	"quorate/sidecar/cluster/sidecarpb"
 	"quorate/sidecar/cluster/succession"
 	"quorate/sidecar/status/admin"
+	"quorate/sidecar/status/health"
+	"quorate/tick"
 )
 
 const (
@@ -159,4 +161,133 @@ func (set *Set) StillLed() (led []string) {
 		led = append(led, text)
 	}
 	return led
+}
+
+// After a failed attempt to hand leadership back, the next one waits for
+// handBackWaitMin, then twice as long each time up to handBackWaitMax.
+const (
+	handBackWaitMin = 15 * time.Second
+	handBackWaitMax = 15 * time.Minute
+	handBackLook    = time.Second
+)
+
+// leadsBetterThan reports whether this region keeps the leadership although the preferred one could take it. The
+// stall for which that gave way may return with the load, and a server at risk may fail.
+func (tr *Transfers) leadsBetterThan(preferred admin.RegionStatus) bool {
+	set := tr.shard.set
+	handicaps := set.handicapsByName(preferred.Name) | reportedHandicaps(preferred, preferred.Applied)
+	return !succession.Decide(succession.HandBack, set.OwnHandicaps(), []succession.Region{{Name: preferred.Name, Handicaps: handicaps}}).GivesWay
+}
+
+// handBack hands leadership to the preferred region when the consensus group says that
+// it is due. It is a planned transfer like one that an operator starts, because the
+// fence must close and commits in flight must become effective first; a hand-over by
+// the consensus group alone would leave unchosen commits behind.
+func (tr *Transfers) handBack(ctx context.Context) error {
+	wait := handBackWaitMin
+	for {
+		changed := tr.shard.group.StatusChanged()
+		tr.shard.mu.Lock()
+		rests := !tr.shard.Apart()
+		tr.shard.mu.Unlock()
+		if tr.shard.group.Status().HandBackDue == 0 || rests || tr.leadsBetterThan(tr.shard.others.Heard(tr.shard.Preferred())) {
+			select {
+			case <-ctx.Done():
+				return ctx.Err()
+			case <-changed:
+			case <-tick.After(handBackLook): // a secondary shard may have got a log of its own
+			}
+			continue
+		}
+		pause, err := tr.transferFor(ctx, succession.HandBack, tr.shard.Preferred(), "the preferred region, "+tr.shard.Preferred()+", is fit to lead again", admin.TransferOptions{})
+		if err == nil {
+			tr.shard.log.Info("leadership handed back to the preferred region", "peer_region", tr.shard.Preferred(), "drain", pause.Drain, "took", pause.Total)
+			wait = handBackWaitMin
+			continue
+		}
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		tr.shard.log.Warn("cannot hand leadership back to the preferred region, retrying", "peer_region", tr.shard.Preferred(), "retry_in", wait, "err", err)
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(wait):
+		}
+		wait = min(2*wait, handBackWaitMax)
+	}
+}
+
+// roomInterval is the interval between checks for free space in a log that grows. After a failed
+// attempt to hand leadership over, the next one waits for roomWait, because each
+// attempt blocks writes for a moment.
+const (
+	roomInterval = 100 * time.Millisecond // of main; others are written less, and there may be hundreds
+	roomBeside   = 500 * time.Millisecond
+	roomWait     = 10 * time.Second
+	roomHandOver = 5 * time.Second
+)
+
+// handOverWhileDiskFull hands leadership over while PostgreSQL has no room for what clients write,
+// or this region's log has none for its next file. The rest of the last file is kept for
+// commits in flight: when that is full too, this replica gives up leadership at once and
+// learns no more chosen entries, so that a client still waiting in COMMIT here would wait
+// until there is room. If no other region takes over, this one leads as long as it can.
+func (tr *Transfers) handOverWhileDiskFull(ctx context.Context) error {
+	interval := roomInterval
+	if !tr.shard.IsMain() {
+		interval = roomBeside
+	}
+	var next time.Time
+	for {
+		_, written := tr.shard.group.Chosen()
+		if err := tick.WaitIdle(ctx, interval, written); err != nil {
+			return err
+		}
+		if time.Now().Before(next) {
+			continue
+		}
+		why := tr.shard.fullDisk()
+		if why == "" {
+			continue
+		}
+		st := tr.shard.group.Status()
+		if st.Role != paxosgroup.Leader {
+			continue
+		}
+		attempt, cancel := context.WithTimeout(ctx, roomHandOver)
+		given := tr.transferToAny(attempt, succession.FullDisk, st.Membership, why)
+		if !given && why == serverFull {
+			// A hand-over writes too: it closes the fence. Clients get nothing but errors
+			// here, and another region can serve them.
+			tr.resignToReady(attempt, st.Membership, why)
+		}
+		cancel()
+		if !given {
+			next = time.Now().Add(roomWait)
+		}
+	}
+}
+
+const serverFull paxosgroup.Reason = "the disk of its PostgreSQL is full"
+
+// resignToReady resigns to the first successor that answers that it could take over, if there is one.
+func (tr *Transfers) resignToReady(ctx context.Context, among paxosgroup.Membership, why paxosgroup.Reason) {
+	for _, region := range tr.decide(succession.FullDisk, among).Successors {
+		if unready(tr.shard.others.Ask(ctx, region.Name, tr.shard.set.clusterID)) == "" {
+			tr.shard.group.ResignTo(region.ID, why)
+			return
+		}
+	}
+}
+
+// fullDisk says which disk keeps this region from leading well; "" if none does.
+func (s *Shard) fullDisk() paxosgroup.Reason {
+	if _, low := s.space.disk.Room(); low {
+		return "the disk of its log is nearly full"
+	}
+	if len(s.set.health.Current(health.ServerDiskFull, time.Now())) > 0 {
+		return serverFull
+	}
+	return ""
 }

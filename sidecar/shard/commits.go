@@ -1,20 +1,25 @@
 package shard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"quorate/paxosgroup"
 	"quorate/paxosgroup/runner"
 	"quorate/replication/entry"
 	"quorate/sidecar/shard/shardlog"
+	"quorate/sidecar/shard/verdict"
 	"quorate/sidecar/status/admin"
 	"quorate/sidecar/status/diagnosis"
 	"quorate/sidecar/status/diagnosis/diagnosispb"
 	"quorate/sidecar/status/fanout"
+	"quorate/tick"
 	"quorate/tracing/recent"
+	"quorate/tracing/wait"
 )
 
 // Commits describes one shard's commits to operators and to the tracer, from the log and from what it remembers.
@@ -186,4 +191,156 @@ func (cm *Commits) ReadLog(ctx context.Context, from uint64, limit int, changes 
 		}
 	}
 	return nil
+}
+
+// Slowest describes the commits whose clients have waited longest, of those that this region has confirmed since a
+// time and still remembers. The slowest comes first. forgotten is the time after since whose commits may be missing.
+func (cm *Commits) Slowest(since time.Time, limit int) (commits []*diagnosispb.SlowCommit, forgotten time.Duration) {
+	var slowest []recent.Confirmation
+	forgotten = cm.recent.ForgottenSince(since)
+	cm.recent.ConfirmedSince(since, func(c recent.Confirmation) {
+		if len(slowest) == limit && c.Latency <= slowest[limit-1].Latency {
+			return
+		}
+		i, _ := slices.BinarySearchFunc(slowest, c, func(a, b recent.Confirmation) int { return cmp.Compare(b.Latency, a.Latency) })
+		slowest = slices.Insert(slowest, i, c)
+		slowest = slowest[:min(len(slowest), limit)]
+	})
+	for _, found := range slowest {
+		if c, ok := cm.recent.Slot(found.Slot); ok {
+			commits = append(commits, &diagnosispb.SlowCommit{
+				Region: cm.shard.cfg.Region, Shard: cm.shard.name, AgeNs: int64(time.Since(found.At)), Entry: cm.entryOf(&c), Wait: cm.waitOf(&c),
+			})
+		}
+	}
+	return commits, forgotten
+}
+
+// entryOf returns what the log tells of a remembered commit, or else what is remembered.
+func (cm *Commits) entryOf(c *recent.Commit) *diagnosispb.Entry {
+	if batch, err := cm.shard.group.Read(c.Slot, 1); err == nil {
+		if title, err := cm.titleOf(batch[0]); err == nil {
+			return title
+		}
+	}
+	return &diagnosispb.Entry{Slot: uint64(c.Slot), Xid: c.Xid, EndLsn: uint64(c.EndLSN)}
+}
+
+// waitOf describes the wait of a commit's client; nil if this region has not seen its end.
+func (cm *Commits) waitOf(c *recent.Commit) *diagnosispb.Wait {
+	took, ended := c.Wait()
+	if !ended {
+		return nil
+	}
+	w := &diagnosispb.Wait{TotalNs: int64(took)}
+	if c.Traced {
+		w.TraceId = cm.entryOf(c).GetTraceId()
+	}
+	if c.Cause == wait.Unexplained {
+		return w
+	}
+	w.Cause, w.Description, w.CauseNs, w.Region = c.Cause.String(), c.Cause.Description(), int64(c.CauseTook), c.Region
+	if c.BehindXid != 0 {
+		w.Behind = cm.shard.set.entryOfTransaction(c.BehindXid)
+	}
+	return w
+}
+
+// entryOfTransaction describes a transaction of any shard; only its id is known unless its commit is remembered.
+func (set *Set) entryOfTransaction(xid uint64) *diagnosispb.Entry {
+	for _, s := range set.All() {
+		if c := s.commits.recent.Newest(func(other uint64) bool { return other == xid }); c.Slot != 0 {
+			return s.commits.entryOf(&c)
+		}
+	}
+	return &diagnosispb.Entry{Xid: xid}
+}
+
+// The judge's mark follows main's log within marksApart, and the other logs within marksLate while any grows.
+// An older mark is as correct, and makes the search longer.
+const (
+	marksApart = 5 * time.Millisecond
+	marksLate  = 100 * time.Millisecond
+)
+
+// Judge returns what finds out which transactions of a lost leader took effect.
+func (set *Set) Judge() *verdict.Judge { return &set.judge }
+
+// advanceMarks keeps the judge's mark recent until ctx ends.
+func (set *Set) advanceMarks(ctx context.Context) error {
+	var last []verdict.Position
+	for ctx.Err() == nil {
+		set.mu.Lock()
+		seen := set.placedUpTo()
+		now := set.positions(seen)
+		set.mu.Unlock()
+		wait := tick.Until(tick.Idle)
+		if now != nil && !slices.Equal(now, last) {
+			set.judge.Advance(now)
+			last, wait = now, marksLate
+			time.Sleep(marksApart)
+		}
+		idle, cancel := context.WithTimeout(ctx, wait)
+		_ = set.mu.Await(idle, func() bool { return set.placedUpTo() != seen })
+		cancel()
+	}
+	return nil
+}
+
+// placedUpTo returns the slot of main's log up to which all placements are known; 0 if there
+// is none. The caller holds mu.
+func (set *Set) placedUpTo() paxosgroup.Slot {
+	switch {
+	case !set.main.onlyLog():
+		return set.main.view.learned
+	case set.witnessed.knowsShards:
+		return set.witnessed.learned
+	}
+	return 0
+}
+
+// positions returns a slot of main's log, and the last chosen one of each shard that is apart
+// there; nil if these are not known. The caller holds mu.
+func (set *Set) positions(main paxosgroup.Slot) []verdict.Position {
+	if main == 0 || !set.AllRunning() {
+		return nil
+	}
+	all := []verdict.Position{{Log: set.main.group, Slot: main}}
+	for _, s := range set.running[1:] {
+		if s.Apart() {
+			all = append(all, verdict.Position{Log: s.group, Slot: s.group.Status().Chosen})
+		}
+	}
+	return all
+}
+
+// Departures counts how often another region has taken a log over from this one.
+func (set *Set) Departures() uint64 { return set.departures.Load() }
+
+// Returned returns the number of the last departure of a shard that this region leads again; 0 if there is none.
+// A gateway may have had a verdict on a session from before that departure, so the session must not write any more.
+func (set *Set) Returned(shard string) uint64 {
+	s, log, _ := set.route(shard)
+	if log == nil {
+		return 0
+	}
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	if log.view.term.incarnation != log.database.Incarnation() {
+		return 0
+	}
+	return s.view.departed
+}
+
+// noteOpening takes an effective opening before it becomes the current term. The caller holds mu.
+func (s *Shard) noteOpening(by paxosgroup.Incarnation) {
+	if own := s.database.Incarnation(); by == own || s.view.term.incarnation != own {
+		return
+	}
+	number := s.set.departures.Add(1)
+	for _, other := range s.set.running {
+		if other == s || s == s.set.main && !other.Apart() { // folded shards go with main
+			other.view.departed = number
+		}
+	}
 }
