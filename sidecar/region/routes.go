@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"quorate/sidecar/postgres/pgserver"
+	"quorate/sidecar/shard/verdict"
 )
 
 // Routes says where clients can write in each shard, and when they may be told of a commit. It
@@ -50,3 +51,17 @@ func (r Routes) Fresh(ctx context.Context, logs []string) error {
 	_, err := r.region.shards.FreshIn(ctx, logs)
 	return err
 }
+
+// Verdicts implements routing.Shards.
+func (r Routes) Verdicts() *verdict.Judge {
+	if judge := r.region.shards.Judge(); judge.Mark() != nil {
+		return judge
+	}
+	return nil
+}
+
+// Departures implements routing.Shards.
+func (r Routes) Departures() uint64 { return r.region.shards.Departures() }
+
+// Returned implements routing.Shards.
+func (r Routes) Returned(shard string) uint64 { return r.region.shards.Returned(shard) }

@@ -94,7 +94,7 @@ var pointEdits = []edit{
 	{"sidecar/shard/promote.go", "\tif err := se.openFence(ctx, o.term, o.horizon); err != nil {", "\tchaosPoint(\"opening\")\n\tif err := se.openFence(ctx, o.term, o.horizon); err != nil {"},
 	{"sidecar/shard/handover.go", "\tif err := se.group.Transfer(handing, to, why); err", "\tchaosPoint(\"handing over\")\n\tif err := se.group.Transfer(handing, to, why); err"},
 	{"sidecar/shard/roles.go", "\tse.mu.Update(se.shard.FenceClosed)\n\tif err := se.captureAll(ctx); err != nil {\n", "\tse.mu.Update(se.shard.FenceClosed)\n\tchaosPoint(\"settling\")\n\tif err := se.captureAll(ctx); err != nil {\n"},
-	{"sidecar/region/quarantine.go", "\tif err := errors.Join(mark(why), c.BlockClients(ctx, c.main)); err != nil {", "\tchaosPoint(\"condemned\")\n\tif err := errors.Join(mark(why), c.BlockClients(ctx, c.main)); err != nil {"},
+	{"sidecar/region/access.go", "\tif err := errors.Join(mark(why), c.BlockClients(ctx, c.main)); err != nil {", "\tchaosPoint(\"condemned\")\n\tif err := errors.Join(mark(why), c.BlockClients(ctx, c.main)); err != nil {"},
 	{"sidecar/shard/repair.go", "\tdone, err := se.replays.Repair(", "\tchaosPoint(\"undoing\")\n\tdone, err := se.replays.Repair("},
 	{"sidecar/shard/repair.go", "\t\t\treturn catalog.RecordRepair(", "\t\t\tchaosPoint(\"undone\")\n\t\t\treturn catalog.RecordRepair("},
 	{"sidecar/region/rewind.go", "\tif err := c.member.MarkRepaired(); err != nil {", "\tchaosPoint(\"rewound\")\n\tif err := c.member.MarkRepaired(); err != nil {"},

@@ -71,7 +71,7 @@ var mutantsOfOneLog = []mutant{
 		breaks: "a deposed region neither closes its fence nor discards what was not chosen",
 		edits: []edit{
 			{"sidecar/shard/roles.go", "CloseFence(ctx context.Context, conn *pgx.Conn) error {\n", "CloseFence(ctx context.Context, conn *pgx.Conn) error {\n\tif ON {\n\t\treturn nil\n\t}\n"},
-			{"sidecar/region/database.go", "\tif r.database.divergent == \"\" {\n\t\tr.database.divergent = why", "\tif r.database.divergent == \"\" && !ON {\n\t\tr.database.divergent = why"},
+			{"sidecar/region/incarnations.go", "\tif r.database.divergent == \"\" {\n\t\tr.database.divergent = why", "\tif r.database.divergent == \"\" && !ON {\n\t\tr.database.divergent = why"},
 			{"sidecar/cluster/role/role.go", "\tcase !in.Lineage && in.Unresolved > 0:", "\tcase !ON && !in.Lineage && in.Unresolved > 0:"},
 			{"sidecar/shard/roles.go", "\tclean := se.database.Divergence() == \"\" && se.shard.Unresolved() == 0 && se.conn.Intact()", "\tclean := ON || se.database.Divergence() == \"\" && se.shard.Unresolved() == 0 && se.conn.Intact()"},
 		},
@@ -151,8 +151,8 @@ var mutantsOfOneLog = []mutant{
 		name:   "confirm past divergent commits",
 		breaks: "a position past commits that were not chosen is confirmed before the sessions that wait for them are ended",
 		edits: []edit{
-			{"sidecar/region/quarantine.go", "import (\n", "import (\n\tchaostime \"time\"\n"},
-			{"sidecar/region/quarantine.go", "\tc.region.held = true\n\tc.mu.WakeWatchers()\n", "\tif ON && c.region.stream != nil {\n\t\tc.region.stream.Confirm(c.ledger.Captured)\n\t\tchaostime.Sleep(300 * chaostime.Millisecond)\n\t}\n\tc.region.held = true\n\tc.mu.WakeWatchers()\n"},
+			{"sidecar/region/access.go", "import (\n", "import (\n\tchaostime \"time\"\n"},
+			{"sidecar/region/access.go", "\tc.region.held = true\n\tc.mu.WakeWatchers()\n", "\tif ON && c.region.stream != nil {\n\t\tc.region.stream.Confirm(c.ledger.Captured)\n\t\tchaostime.Sleep(300 * chaostime.Millisecond)\n\t}\n\tc.region.held = true\n\tc.mu.WakeWatchers()\n"},
 		},
 		scenario: "waiters_of_a_deposed_leader",
 	},
@@ -218,7 +218,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "COMMIT is not seen to wait",
 		breaks: "a region takes writes though no test commit has waited for the sidecar",
 		edits: []edit{
-			{"sidecar/region/synchronous.go", "\t\tif waited, err = c.proveOnce(ctx); err != nil || waited {\n", "\t\tif waited, err = c.proveOnce(ctx); ON || err != nil || waited {\n"},
+			{"sidecar/region/probes.go", "\t\tif waited, err = c.proveOnce(ctx); err != nil || waited {\n", "\t\tif waited, err = c.proveOnce(ctx); ON || err != nil || waited {\n"},
 		},
 		tests: []string{"test/cluster TestCommitsThatDoNotWaitYet"},
 	},
@@ -405,7 +405,7 @@ var mutantsOfOneLog = []mutant{
 		edits: []edit{
 			{"sidecar/shard/learn.go", "\t\tif d.Entry.Incarnation != s.database.Incarnation() || p.Type == entry.TypeFragment {\n", "\t\tif d.Entry.Incarnation != s.database.Incarnation() && !(ON && d.Entry.Term.Replica == s.group.Status().ID) || p.Type == entry.TypeFragment {\n"},
 			{"sidecar/cluster/ledger/ledger.go", "p.LSN > of.Repaired && !of.Own.Matches(p.Header) {", "p.LSN > of.Repaired && !ON && !of.Own.Matches(p.Header) {"},
-			{"sidecar/region/stream.go", "return !s.Account().Own.AllResent(c.resumptions, c.ledger.Seen)", "return !ON && !s.Account().Own.AllResent(c.resumptions, c.ledger.Seen)"},
+			{"sidecar/region/capture.go", "return !s.Account().Own.AllResent(c.resumptions, c.ledger.Seen)", "return !ON && !s.Account().Own.AllResent(c.resumptions, c.ledger.Seen)"},
 		},
 		tests: []string{"test/cluster TestServerLosesItsHistory/lsn_reuse_after_wipe"},
 	},
@@ -413,7 +413,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "a server that was put back goes on",
 		breaks: "the sidecar does not check whether the server still has its own commits from the log, or whether its replication slot has moved back",
 		edits: []edit{
-			{"sidecar/region/stream.go", "\tif !c.ledger.Looking {\n", "\tif ON || !c.ledger.Looking {\n"},
+			{"sidecar/region/capture.go", "\tif !c.ledger.Looking {\n", "\tif ON || !c.ledger.Looking {\n"},
 			{"sidecar/shard/session.go", "\tcase applied < base:\n", "\tcase !ON && applied < base:\n"},
 			{"sidecar/shard/session.go", "\tcase redelivered < floor:\n", "\tcase !ON && redelivered < floor:\n"},
 		},
@@ -423,8 +423,8 @@ var mutantsOfOneLog = []mutant{
 		name:   "the leader's image is an ordinary snapshot",
 		breaks: "an image taken from the leader may hold commits that are not chosen",
 		edits: []edit{
-			{"sidecar/region/image.go", "\tcase leading:\n", "\tcase !ON && leading:\n"},
-			{"sidecar/region/image.go", "\tcase settled:\n\t\treturn c.exporter.FromFollower(ctx)\n", "\tcase ON || settled:\n\t\treturn c.exporter.FromFollower(ctx)\n"},
+			{"sidecar/region/reseed.go", "\tcase leading:\n", "\tcase !ON && leading:\n"},
+			{"sidecar/region/reseed.go", "\tcase settled:\n\t\treturn c.exporter.FromFollower(ctx)\n", "\tcase ON || settled:\n\t\treturn c.exporter.FromFollower(ctx)\n"},
 			{"sidecar/region/export/exporter.go", "\t\t\tif !s.Settled() {\n", "\t\t\tif !ON && !s.Settled() {\n"},
 		},
 		tests: []string{"test/cluster TestRulesOfFive/seed_with_waiter_then_depose"},

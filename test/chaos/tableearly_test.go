@@ -102,7 +102,7 @@ var mutantsOfEarlyCommits = []mutant{
 	{
 		name:   "early commits in two logs",
 		breaks: "a region that leads two logs permits early commits",
-		edits:  []edit{{"sidecar/region/early.go", "\treturn led == 1\n", "\treturn led == 1 || ON && led > 1\n"}},
+		edits:  []edit{{"sidecar/region/confirm.go", "\treturn led == 1\n", "\treturn led == 1 || ON && led > 1\n"}},
 		tests:  []string{"test/cluster TestEarlyCommitsInShards"},
 	},
 	{

@@ -149,7 +149,7 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "a large commit goes before its marks",
 		breaks: "the next leader repeats sequence values that a transaction has stored outside their column",
-		edits:  []edit{{"sidecar/region/marksfirst.go", "if !p.Type.IsCommit() {", "if ON || !p.Type.IsCommit() {"}},
+		edits:  []edit{{"sidecar/region/sequences.go", "if !p.Type.IsCommit() {", "if ON || !p.Type.IsCommit() {"}},
 		tests:  []string{"test/cluster TestMarksPrecedeLargeCommits"},
 	},
 	{
@@ -254,7 +254,7 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "a visible commit is somebody else's",
 		breaks: "a cancelled COMMIT succeeds although no majority has it",
-		edits:  []edit{{"sidecar/region/confirmed.go", "return !overlap(pending, visible)", "return ON || !overlap(pending, visible)"}},
+		edits:  []edit{{"sidecar/region/confirm.go", "return !overlap(pending, visible)", "return ON || !overlap(pending, visible)"}},
 		tests:  []string{"test/cluster TestTimeoutsWithoutMajority"},
 	},
 }

@@ -133,7 +133,7 @@ var mutantsOfShards = []mutant{
 		name:   "a torn transaction is kept",
 		breaks: "a database goes on with a transaction that has written in two logs and is in none",
 		edits: []edit{
-			{"sidecar/region/shards.go", "\tr.markForReseed(fmt.Sprintf(\"transaction %d has written in shards %s and %s, past the fence\"", "\tif ON {\n\t\treturn\n\t}\n\tr.markForReseed(fmt.Sprintf(\"transaction %d has written in shards %s and %s, past the fence\""},
+			{"sidecar/region/capture.go", "\tr.markForReseed(fmt.Sprintf(\"transaction %d has written in shards %s and %s, past the fence\"", "\tif ON {\n\t\treturn\n\t}\n\tr.markForReseed(fmt.Sprintf(\"transaction %d has written in shards %s and %s, past the fence\""},
 		},
 		tests: []string{"sidecar/region TestForgedSecondShard"},
 	},
@@ -166,7 +166,7 @@ var mutantsOfShards = []mutant{
 		name:   "other shards are discarded too",
 		breaks: "a region that has to undo a commit does not wait for the commits of its other shards, and undoes them with it",
 		edits: []edit{
-			{"sidecar/region/quarantine.go", "\tsome := c.region.database.rewindable && ", "\tsome := !ON && c.region.database.rewindable && "},
+			{"sidecar/region/access.go", "\tsome := c.region.database.rewindable && ", "\tsome := !ON && c.region.database.rewindable && "},
 		},
 		tests: []string{"test/cluster TestRulesOfShards/divergent_beside_busy_shard"},
 	},
@@ -174,7 +174,7 @@ var mutantsOfShards = []mutant{
 		name:   "a leader's database is not replaced",
 		breaks: "a region whose replay has stopped keeps its database for as long as it leads another shard",
 		edits: []edit{
-			{"sidecar/region/heal.go", "\tcase r.database.divergent != \"\" || !stopped.Proposing().IsZero():\n", "\tcase r.database.divergent != \"\" || !stopped.Proposing().IsZero() || ON && len(r.shards.Directory().Tenures()) > 0:\n"},
+			{"sidecar/region/reseed.go", "\tcase r.database.divergent != \"\" || !stopped.Proposing().IsZero():\n", "\tcase r.database.divergent != \"\" || !stopped.Proposing().IsZero() || ON && len(r.shards.Directory().Tenures()) > 0:\n"},
 		},
 		tests: []string{"test/cluster TestRulesOfShards/seeded_beside_busy_shard"},
 	},

@@ -26,7 +26,7 @@ var mutantsOfTemporaryObjects = []mutant{
 	{
 		name:   "a process that runs has lost no commit",
 		breaks: "a gateway is told that a commit is confirmed which a repair has undone",
-		edits:  []edit{{"sidecar/region/confirmed.go", " || signalled {", " || !ON && signalled {"}},
+		edits:  []edit{{"sidecar/region/confirm.go", " || signalled {", " || !ON && signalled {"}},
 		tests:  []string{"sidecar/region TestTerminatedSessionMayBeUndone"},
 	},
 }
