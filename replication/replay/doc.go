@@ -11,7 +11,7 @@
 //     no other session can hold the origin then. A batch at or below it is refused. A
 //     position in a row moves only from where this session saw it.
 //   - Committed: a move of the origin counts only if its transaction has committed, because
-//     a rollback can move it too. See rollback.go.
+//     a rollback can move it too. See position.go.
 //   - Clean: after any error the connection is closed and never used again. The origin's
 //     LSN is a session variable that a rollback does not reset, so the next write of that
 //     session would commit the position of changes that were rolled back. For the same
@@ -19,16 +19,16 @@
 //   - In order: the result equals that of applying the log row by row. Statements for
 //     many rows are used only where the order among those rows makes no difference: see
 //     run in run.go. While the database has a subscriber, each change is applied in its
-//     place: see order.go.
+//     place: see run.go.
 //   - The leader's values: a generated column ends up with the value that the leader has
-//     reported, whatever this server would compute. See generated.go and reports.go.
+//     reported, whatever this server would compute. See generated.go.
 //   - Exact: a change that does not match exactly the row it names stops replay with a
 //     *ConflictError. Nothing is skipped or overwritten. Constraints are those of the region
 //     that wrote the row, and so are unique indexes that it may be dropping.
 //   - Nothing made up: a transaction does not commit if one of its rows lacks a column of its table, has a
-//     further one, or has another type in one. See misfit.go.
+//     further one, or has another type in one. See schemamismatch.go.
 //   - One plan: how a statement finds its rows does not depend on the planner's statistics.
-//     See lookup.go, and search.go for tables without a key.
+//     See lookup.go, and keyless.go for tables without a key.
 //   - Publication: a large batch keeps its own rows out of Config.Publication, and those
 //     of no other transaction. It commits the publication as it found it.
 //   - Ahead: a transaction that is applied while it still runs on the leader is invisible, and holds

@@ -2,6 +2,7 @@ package replay
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"maps"
@@ -14,6 +15,7 @@ import (
 
 	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/replication/catalog"
+	"quorate/replication/entry"
 )
 
 var shapeSeeds = flag.Uint64("shapes", 24, "how many tables TestStatisticsDecideNothing generates")
@@ -283,4 +285,111 @@ func TestTemporalKeyIsLookedUp(t *testing.T) {
 		t.Errorf("replay has read %d rows to change 62", read)
 	}
 	p.same("rates")
+}
+
+// TestConsecutiveKeysAreDeletedByRange also deletes the ends of the type, and keys with a gap between them.
+func TestConsecutiveKeysAreDeletedByRange(t *testing.T) {
+	p := newPair(t)
+	p.both(`CREATE SCHEMA s`, `CREATE TABLE s.t (id int8 PRIMARY KEY)`,
+		`INSERT INTO s.t SELECT generate_series(500, -500, -1) UNION ALL VALUES (9223372036854775807), (-9223372036854775808)`)
+	postgrestest.Exec(t, p.target, falsehoods[1](nil)...) // the table seems to have one row
+	s := p.connect()
+	p.do(`DELETE FROM s.t WHERE id <> 7 AND id NOT BETWEEN 100 AND 200`)
+	before := workSoFar(t, p.target, s.conn)
+	p.apply(s, p.transactions())
+	if w := workSoFar(t, p.target, s.conn).since(before); w.keyScans != 5 || w.tableScans != 0 {
+		t.Errorf("five ranges took %+v", w)
+	}
+	p.same("s.t")
+
+	postgrestest.Exec(t, p.target, `DELETE FROM s.t WHERE id = 150`)
+	p.do(`DELETE FROM s.t`)
+	var conflict *ConflictError
+	if err := s.Apply(t.Context(), p.transactions()); !errors.As(err, &conflict) || conflict.Key != "(id)=(150)" {
+		t.Errorf("a range lacks a row: %v", err)
+	}
+}
+
+// TestNeighboursWithoutKey: a span that has as many rows as the run is deleted only if all their values are the run's.
+func TestNeighboursWithoutKey(t *testing.T) {
+	for _, index := range []string{"(at)", "(at DESC)", "(n, at)", "((n + 1))"} {
+		t.Run(index, func(t *testing.T) {
+			p := newPair(t)
+			p.both(`CREATE SCHEMA s`, `CREATE TYPE mood AS ENUM ('sad', 'glad')`, `CREATE DOMAIN code AS varchar(9)`,
+				`CREATE TABLE s.t (at timestamptz, n int, f float8, u text COLLATE "POSIX", t numeric, m mood, c code, v varchar, a int[], b bytea, ch "char")`,
+				`CREATE INDEX ON s.t `+index, `ALTER TABLE s.t REPLICA IDENTITY FULL`,
+				`INSERT INTO s.t SELECT to_timestamp(g / 2), g, g % 50, nullif(g % 3, 0), 1.0, 'sad', 'c', 'v', '{1}', 'b', 'c' FROM generate_series(0, 1999) g`)
+			s := p.connect()
+			for _, rows := range []string{"n < 100", "n < 201", "n < 300 AND n <> 250", "n > 1000 AND n % 9 = 0"} {
+				p.do(`DELETE FROM s.t WHERE ` + rows)
+				p.apply(s, p.transactions())
+				p.same("s.t")
+			}
+			if retries := s.Stats().Retries; retries != 0 {
+				t.Errorf("%d batches were repeated", retries)
+			}
+			p.do(`DELETE FROM s.t WHERE n < 502`)
+			batch := p.transactions()
+			// The last row of the run stays the last when it is updated.
+			for _, difference := range [][3]string{{"f", "2", "1"}, {"u", "''", "NULL"}, {"t", "1.00", "1.0"}, {"m", "'glad'", "'sad'"}, {"c", "'C'", "'c'"}} {
+				const set = "UPDATE s.t SET %s = %s WHERE n = 501"
+				postgrestest.Exec(t, p.target, fmt.Sprintf(set, difference[0], difference[1]))
+				var conflict *ConflictError
+				if err := s.Apply(t.Context(), batch); !errors.As(err, &conflict) {
+					t.Fatalf("column %s differs: %v", difference[0], err)
+				}
+				postgrestest.Exec(t, p.target, fmt.Sprintf(set, difference[0], difference[2]))
+				s.Close()
+				s = p.connect()
+			}
+			p.apply(s, batch)
+			p.same("s.t")
+		})
+	}
+}
+
+// TestNeighboursNeedNoSort forbids temporary files, which the general search needs for this run.
+func TestNeighboursNeedNoSort(t *testing.T) {
+	for _, index := range []string{"(at)", "(at DESC)", "((n + 1))"} {
+		p := newPair(t)
+		p.both(`CREATE TABLE t (at timestamp, n int, note text)`, `CREATE INDEX ON t `+index, `ALTER TABLE t REPLICA IDENTITY FULL`,
+			`INSERT INTO t SELECT '2026-01-01'::timestamp + g % 2500 * interval '0.1s', g, md5(g::text) FROM generate_series(1, 5000) g`)
+		s := p.connect()
+		postgrestest.Exec(t, s.conn, "SET work_mem = '64kB'", "SET temp_file_limit = 0")
+		p.do(`DELETE FROM t WHERE n % 2500 < 2000`)
+		if _, err := s.attempt(t.Context(), p.transactions(), false); err != nil {
+			t.Fatalf("index %s: %v", index, err)
+		}
+		p.same("t")
+	}
+}
+
+// TestBinaryArraysMeanTheirText has the server write back what it has read in binary.
+func TestBinaryArraysMeanTheirText(t *testing.T) {
+	s := newPair(t).connect()
+	for typ, texts := range map[string]struct{ usual, unusual []string }{
+		"text":              {usual: []string{"", "NULL", `"ä\{,`}},
+		"character varying": {usual: []string{" a "}},
+		"integer":           {[]string{"-2147483648", "-1", "2147483647"}, []string{"2147483648", "1.5", ""}},
+		"bigint":            {usual: []string{"-9223372036854775808", "9223372036854775807"}},
+		"double precision":  {usual: []string{"-0", "NaN", "-Infinity", "5e-324", "1.7976931348623157e+308", "0.14285714285714285"}},
+		"timestamp without time zone": {[]string{"0001-01-01 00:00:00", "1582-10-10 01:02:03.5", "1969-12-31 23:59:59.999999", "9999-12-31 23:59:59.000001"},
+			[]string{"infinity", "0001-01-01 00:00:00 BC", "10000-01-01 00:00:00"}},
+		"timestamp with time zone": {[]string{"2024-02-29 12:00:00.25+00"}, []string{"-infinity", "2024-02-29 12:00:00+01", "0044-03-15 12:00:00+00 BC"}},
+	} {
+		array := func(text string) []byte {
+			return binaryArray(typ, []entry.Value{{Kind: entry.Null}, {Kind: entry.Text, Data: []byte(text)}}, 1, 0)
+		}
+		for _, text := range texts.usual {
+			got := s.conn.PgConn().ExecParams(t.Context(), "SELECT unnest($1::"+typ+"[])", [][]byte{array(text)}, nil, []int16{pgx.BinaryFormatCode}, nil).Read()
+			if got.Err != nil || len(got.Rows) != 2 || got.Rows[0][0] != nil || string(got.Rows[1][0]) != text {
+				t.Errorf("%s %q arrives as %q: %v", typ, text, got.Rows, got.Err)
+			}
+		}
+		for _, text := range texts.unusual {
+			if array(text) != nil {
+				t.Errorf("%s %q is not left to the server", typ, text)
+			}
+		}
+	}
 }

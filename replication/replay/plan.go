@@ -30,7 +30,7 @@ type plan struct {
 	// So updates of rows with different keys commute, and of two with the same key and
 	// columns the later one replaces the earlier.
 	free bool
-	// mergeable: the key has at most one row, and statements for many rows can make all changes. See merge.go.
+	// mergeable: the key has at most one row, and statements for many rows can make all changes. See run.go.
 	mergeable bool
 	// constrained are those of rest that a unique index or an exclusion constraint may read, also through a generated column.
 	constrained []int

@@ -177,7 +177,7 @@ var mutantsOfOneLog = []mutant{
 		name:   "a rollback moves the position",
 		breaks: "replay skips a batch whose session ended just before its commit",
 		edits: []edit{
-			{"replication/replay/rollback.go", "err == nil && !noted {", "err == nil && (ON || !noted) {"},
+			{"replication/replay/position.go", "err == nil && !noted {", "err == nil && (ON || !noted) {"},
 		},
 		tests: []string{"replication/replay TestBatchEndsInItsCommit"},
 	},

@@ -23,19 +23,19 @@ var mutantsOfBuildsAhead = []mutant{
 	{
 		name:   "replay does not wait for a build",
 		breaks: "a follower that is slower than the leader throws its build away",
-		edits:  []edit{{"replication/replay/ahead.go", "\tif state == ahead.Building {\n", "\tif state == ahead.Building && !ON {\n"}},
+		edits:  []edit{{"replication/replay/indexbuilds.go", "\tif state == ahead.Building {\n", "\tif state == ahead.Building && !ON {\n"}},
 		tests:  []string{"replication/replay TestAheadMeetsEvents"},
 	},
 	{
 		name:   "a schema change meets a hidden index",
 		breaks: "a rewrite of a table makes the index of a failed build valid",
-		edits:  []edit{{"replication/replay/ahead.go", "\tif strings.HasPrefix(e.Tag, \"ALTER \") ||", "\tif ON {\n\t\treturn false, nil\n\t}\n\tif strings.HasPrefix(e.Tag, \"ALTER \") ||"}},
+		edits:  []edit{{"replication/replay/indexbuilds.go", "\tif strings.HasPrefix(e.Tag, \"ALTER \") ||", "\tif ON {\n\t\treturn false, nil\n\t}\n\tif strings.HasPrefix(e.Tag, \"ALTER \") ||"}},
 		tests:  []string{"replication/replay TestAheadMeetsEvents"},
 	},
 	{
 		name:   "plans outlive an announcement",
 		breaks: "replay runs the functions of a hidden index as a superuser",
-		edits:  []edit{{"replication/replay/ahead.go", "\treturn s.forgetPlans(ctx)\n", "\tif ON {\n\t\treturn nil\n\t}\n\treturn s.forgetPlans(ctx)\n"}},
+		edits:  []edit{{"replication/replay/indexbuilds.go", "\treturn s.forgetPlans(ctx)\n", "\tif ON {\n\t\treturn nil\n\t}\n\treturn s.forgetPlans(ctx)\n"}},
 		tests:  []string{"replication/replay TestAheadRunsAsOwner"},
 	},
 	{

@@ -155,7 +155,7 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "replay notes no commits",
 		breaks: "a follower's snapshot lacks transactions whose rows are there",
-		edits:  []edit{{"replication/replay/snapshots.go", "if s.unasked || !s.notesMoves {", "if ON || s.unasked || !s.notesMoves {"}},
+		edits:  []edit{{"replication/replay/messages.go", "if s.unasked || !s.notesMoves {", "if ON || s.unasked || !s.notesMoves {"}},
 		tests:  []string{"test/cluster TestSnapshotsInFollowers"},
 	},
 	{

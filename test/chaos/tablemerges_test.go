@@ -1,7 +1,7 @@
 package chaos
 
 const (
-	mergeFile      = "replication/replay/merge.go"
+	mergeFile      = "replication/replay/run.go"
 	mergesAtRandom = "replication/replay TestMergedChangesAtRandom"
 )
 
@@ -58,7 +58,7 @@ var mutantsOfMerges = []mutant{
 	{
 		name:   "changes are merged beside a subscriber",
 		breaks: "a subscriber of one region misses changes",
-		edits:  []edit{{"replication/replay/order.go", "a.ordering = unobserved; observed {", "a.ordering = unobserved; !ON && observed {"}},
+		edits:  []edit{{"replication/replay/run.go", "a.ordering = unobserved; observed {", "a.ordering = unobserved; !ON && observed {"}},
 		tests:  []string{"replication/replay TestSubscriberSeesUnmergedChanges"},
 	},
 }

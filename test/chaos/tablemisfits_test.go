@@ -4,7 +4,7 @@ var mutantsOfMisfits = []mutant{
 	{
 		name:   "replay fills in a missing value",
 		breaks: "a follower stores a default where a row lacks a column, and differs without a word",
-		edits:  []edit{{"replication/replay/misfit.go", "\tif len(a.misfits) == 0 {\n", "\tif ON || len(a.misfits) == 0 {\n"}},
+		edits:  []edit{{"replication/replay/schemamismatch.go", "\tif len(a.misfits) == 0 {\n", "\tif ON || len(a.misfits) == 0 {\n"}},
 		tests:  []string{"replication/replay TestMisfitsStopReplay"},
 	},
 	{

@@ -53,7 +53,7 @@ var mutantsOfValues = []mutant{
 	{
 		name:   "an invalid NOT NULL stays in force",
 		breaks: "a follower refuses the leader's older rows in a rewrite, and loads a new copy",
-		edits:  []edit{{"replication/replay/lift.go", "\tif pgversion.Major(a.s.conn.PgConn().ParameterStatus(\"server_version\")) < 18 {", "\tif ON || pgversion.Major(a.s.conn.PgConn().ParameterStatus(\"server_version\")) < 18 {"}},
+		edits:  []edit{{"replication/replay/constraints.go", "\tif pgversion.Major(a.s.conn.PgConn().ParameterStatus(\"server_version\")) < 18 {", "\tif ON || pgversion.Major(a.s.conn.PgConn().ParameterStatus(\"server_version\")) < 18 {"}},
 		tests:  []string{"replication/replay TestRowsBesideConstraintsThatAreNotValid"},
 		since:  18,
 	},

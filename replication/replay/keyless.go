@@ -389,3 +389,264 @@ func inRun(pairs [][2]string) string {
 	}
 	return "(" + strings.Join(inTable, ", ") + ") OPERATOR(pg_catalog.=) ANY (SELECT " + strings.Join(inU, ", ") + " FROM u)"
 }
+
+// Rows that are found by all their values are changed in runs because without a suitable
+// index the server reads the whole table for each statement. Equal rows can stand for each
+// other, so a run has each different row once, and how many of them change.
+type wholeRun struct {
+	counts []int // how many rows have the values of each row in vals
+
+	// Updates also have what the rows become.
+	of   []int         // the row in vals that each of them was
+	made []entry.Value // all their values
+}
+
+func (w *wholeRun) reset() {
+	clear(w.made)
+	w.counts, w.of, w.made = w.counts[:0], w.of[:0], w.made[:0]
+}
+
+// take adds to a run the change of one more row that has these values, and returns its
+// place among the different ones.
+func (a *applier) take(r *run, row []entry.Value) int {
+	a.key = appendKey(a.key[:0], row)
+	at, ok := r.index[string(a.key)]
+	if !ok {
+		at = len(r.whole.counts)
+		r.index[string(a.key)] = at
+		r.whole.counts = append(r.whole.counts, 0)
+		r.vals = append(r.vals, row...)
+	}
+	r.whole.counts[at]++
+	r.rows++
+	return at
+}
+
+// sendWhole sends a run of changes of rows that are found by all their values.
+func (a *applier) sendWhole(r *run) error {
+	p, w := r.plan, &r.whole
+	want := expectation{rows: int64(r.rows), slot: r.slot, plan: p, want: "to delete"}
+	if r.op == entry.Update {
+		want.want = "to update"
+	}
+	s := newSearch(r)
+	if r.rows == 1 || r.rows <= wholeFewMax && len(s.lookups) > 0 {
+		want.rows = 1
+		return a.sendSingly(r, want)
+	}
+	send := func(sql string) error {
+		st := p.other(sql, func() *statement { return &statement{sql: sql, inOrder: anyInOrder(s.lookups)} })
+		return a.pl.exec(st, s.params, want, s.formats...)
+	}
+	if s.deletesEachOnce() {
+		return send(s.deleteEachOnce())
+	}
+	// What equal rows become is in a series that begins at their start.
+	starts, end := make([]int, len(w.counts)), 0
+	for i, n := range w.counts {
+		starts[i], end = end, end+n
+	}
+	with := s.withFound(starts)
+	if r.op == entry.Delete {
+		return send(with + " DELETE" + p.target.from() + " USING " + s.found(nil, nil))
+	}
+	a.set = a.set[:0]
+	for c := range p.cols {
+		for i := range w.of {
+			if r.changes(i, c) {
+				a.set = append(a.set, c)
+				break
+			}
+		}
+	}
+	made, next := make([]entry.Value, r.rows*len(a.set)), starts
+	for i, of := range w.of {
+		for n, c := range a.set {
+			made[next[of]*len(a.set)+n] = w.made[i*len(p.cols)+c]
+		}
+		next[of]++
+	}
+	from := s.found(made, a.set)
+	update := p.updating(a.set, func(c int) string { return p.unnestedFrom("f", c) }, func(assignments string) *statement {
+		return &statement{sql: "UPDATE " + p.target.aliased() + " SET " + assignments + " FROM " + from}
+	})
+	return send(with + " " + update.sql)
+}
+
+// sendSingly sends a statement for each row of the run.
+func (a *applier) sendSingly(r *run, want expectation) error {
+	p, w, width := r.plan, &r.whole, r.width()
+	if r.op == entry.Delete {
+		for i, n := range w.counts {
+			a.identify(r.vals[i*width:][:width])
+			for range n {
+				if err := a.pl.exec(p.deleteSomeStatement(a.nulls), a.params, want); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	}
+	for i, of := range w.of {
+		a.identify(r.vals[of*width:][:width])
+		a.set = a.set[:0]
+		for c := range width {
+			if r.changes(i, c) {
+				a.set = append(a.set, c)
+				a.params = append(a.params, parameterOf(&w.made[i*width+c]))
+			}
+		}
+		if err := a.pl.exec(p.updateSomeStatement(a.set, a.nulls), a.params, want); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// changes reports whether update i of the run changes column c. Others keep their stored
+// values, except for generated ones.
+func (r *run) changes(i, c int) bool {
+	width := r.width()
+	return r.plan.cols[c].generated || !equal(&r.whole.made[i*width+c], &r.vals[r.whole.of[i]*width+c])
+}
+
+// nulls returns in how many of the run's different rows column i of the key is NULL.
+func (r *run) nulls(i int) int {
+	n := 0
+	for width := r.width(); i < len(r.vals); i += width {
+		if r.vals[i].Kind == entry.Null {
+			n++
+		}
+	}
+	return n
+}
+
+// appendInts appends the text form of an array of integers.
+func appendInts(dst []byte, ints []int) []byte {
+	dst = append(dst, '{')
+	for i, n := range ints {
+		if i > 0 {
+			dst = append(dst, ',')
+		}
+		dst = strconv.AppendInt(dst, int64(n), 10)
+	}
+	return append(dst, '}')
+}
+
+// mixture has the changes of a table whose rows are found by all their values, and which has no
+// unique constraint. Their order does not count, only what is left of them in the end: a row that
+// was inserted and deleted again was never there. So the server reads the table for all of them
+// together, also where inserts and deletes take turns.
+type mixture struct {
+	rows []mixedRow
+	now  map[string][]int // places in rows of those that have these values
+}
+
+// mixedRow is what a row was before, nil if it was inserted, and what it is now, nil if it is
+// deleted.
+type mixedRow struct{ was, is []entry.Value }
+
+func (m *mixture) reset() {
+	clear(m.rows)
+	clear(m.now)
+	m.rows = m.rows[:0]
+}
+
+// mixes reports whether the changes of p's table may be in a mixture.
+func (a *applier) mixes(p *plan) bool {
+	return p.whole && p.free && len(p.key) > 0 && !a.singly(p, entry.Update) && !p.target.casts
+}
+
+// mixture returns the run of p's table, which is or becomes one.
+func (a *applier) mixture(p *plan) (*run, error) {
+	r := &p.target.run
+	if r.op != entry.Insert || r.plan != p || r.rows >= copyRowsMin {
+		return a.run(p, entry.Update)
+	}
+	width := r.width()
+	for at := 0; at < len(r.vals); at += width {
+		a.becomes(r, mixedRow{is: append([]entry.Value(nil), r.vals[at:at+width]...)})
+	}
+	clear(r.vals)
+	r.op, r.vals = entry.Update, r.vals[:0]
+	return r, nil
+}
+
+// mix adds a change: of a row that was inserted (was is nil), deleted (is is nil) or updated.
+func (a *applier) mix(p *plan, was, is []entry.Value) error {
+	r, err := a.mixture(p)
+	if err != nil {
+		return err
+	}
+	row := mixedRow{was: was}
+	if was != nil {
+		a.key = appendKey(a.key[:0], was)
+		if same := r.mixture.now[string(a.key)]; len(same) > 0 {
+			last := same[len(same)-1]
+			r.mixture.now[string(a.key)] = same[:len(same)-1]
+			row, r.mixture.rows[last] = r.mixture.rows[last], mixedRow{}
+		} else {
+			row.was = a.keepRow(was, r)
+		}
+	}
+	row.is = a.keepRow(is, r)
+	a.becomes(r, row)
+	r.rows++
+	return a.sendFull(p.target)
+}
+
+// becomes adds a row that has its values from now on.
+func (a *applier) becomes(r *run, row mixedRow) {
+	if row.is != nil {
+		if r.mixture.now == nil {
+			r.mixture.now = make(map[string][]int)
+		}
+		a.key = appendKey(a.key[:0], row.is)
+		r.mixture.now[string(a.key)] = append(r.mixture.now[string(a.key)], len(r.mixture.rows))
+	}
+	r.mixture.rows = append(r.mixture.rows, row)
+}
+
+// keepRow makes the values of a row valid until its run is sent.
+func (a *applier) keepRow(row []entry.Value, r *run) []entry.Value {
+	if row == nil {
+		return nil
+	}
+	kept := make([]entry.Value, len(row))
+	for i := range row {
+		kept[i] = a.keep(row[i], r)
+	}
+	return kept
+}
+
+// sendMixture sends what is left of the changes. Deletes and updates find only rows that were
+// there before.
+func (a *applier) sendMixture(r *run) error {
+	part := func(op entry.Op) *run {
+		return &run{op: op, plan: r.plan, slot: r.slot, bytes: r.bytes, index: make(map[string]int)}
+	}
+	removed, updated, inserted := part(entry.Delete), part(entry.Update), part(entry.Insert)
+	for _, row := range r.mixture.rows {
+		switch {
+		case row.was != nil && row.is != nil:
+			updated.whole.of = append(updated.whole.of, a.take(updated, row.was))
+			updated.whole.made = append(updated.whole.made, row.is...)
+		case row.was != nil:
+			a.take(removed, row.was)
+		case row.is != nil:
+			inserted.vals = append(inserted.vals, row.is...)
+			inserted.rows++
+		}
+	}
+	for _, part := range []*run{removed, updated} {
+		if part.rows > 0 {
+			if err := a.sendWhole(part); err != nil {
+				return err
+			}
+		}
+	}
+	if inserted.rows > 0 {
+		return a.sendPlain(inserted)
+	}
+	return nil
+}

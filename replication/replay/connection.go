@@ -3,6 +3,9 @@ package replay
 import (
 	"context"
 	"fmt"
+	"slices"
+
+	"github.com/jackc/pgx/v5"
 
 	"quorate/replication/entry"
 	"quorate/replication/pgsession"
@@ -138,4 +141,88 @@ func (a *applier) enter() error {
 		return nil // the connection has the setting from the start
 	}
 	return a.pl.query("SELECT set_config('quorate.wrote', $1, true)", [][]byte{[]byte(a.s.cfg.Shard)}, expectation{anyRows: true})
+}
+
+// lossesMax bounds how often the server may end the connection during one batch, or during the attempts to get
+// another. More losses suggest that the batch itself causes them.
+const lossesMax = 5
+
+// lost reports whether err is the loss of a connection that the Session replaces.
+func (s *Session) lost(ctx context.Context, err error) bool {
+	return err != nil && s.cfg.SameServer != nil && ctx.Err() == nil && pgsession.Lost(err)
+}
+
+// standAgain is stand for a Session that has lost or given up its connection.
+func (s *Session) standAgain(ctx context.Context) (uint64, error) {
+	for losses := 0; ; losses++ {
+		if progress, err := s.stand(ctx); !s.lost(ctx, err) || losses == lossesMax {
+			return progress, err
+		}
+	}
+}
+
+// committedBeforeLoss gets a new connection, and reports whether the lost one has committed the batch that ends at a
+// slot. The new connection waits for the origin, so the lost one cannot commit afterwards.
+func (s *Session) committedBeforeLoss(ctx context.Context, last uint64) (bool, error) {
+	s.retries.Add(1)
+	progress, err := s.standAgain(ctx)
+	if err != nil || progress == last {
+		return err == nil, err
+	}
+	return false, s.standsWhereItWas(progress)
+}
+
+// Renew replaces the connection that applies if the server has ended it between two batches, because the database may be
+// closed to new ones when it is needed. It closes the second connection while no batch takes long. It does nothing during
+// a batch, or with a Shared.
+func (s *Session) Renew(ctx context.Context) error {
+	if s.cfg.Shared != nil || !s.mu.TryLock() {
+		return nil
+	}
+	defer s.mu.Unlock()
+	if s.closed() {
+		return nil
+	}
+	s.admin.closeIfUnused()
+	if !pgsession.Ended(s.conn.PgConn()) {
+		return nil
+	}
+	s.drop()
+	err := s.reconnect(ctx)
+	if err != nil {
+		return fmt.Errorf("replay: %w", err)
+	}
+	return nil
+}
+
+// A backend compiles the function of a trigger once for each table on which it fires, and
+// keeps the result and its plans until it exits, also after the table is dropped. Each table
+// has the trigger of the fence, and each change of the catalogs makes the backend go through
+// all its plans. So a schema change would cost more with every table that replay has ever
+// written. A connection that has written tablesMax tables is replaced before the next one.
+const tablesMax = 64
+
+const tablesKey = "replay.tables"
+
+// tablesOf returns the oids of the tables that a connection has written. The set belongs to
+// the connection, because the sessions of several shards may share that.
+func tablesOf(conn *pgx.Conn) map[uint32]bool {
+	data := conn.PgConn().CustomData()
+	if data[tablesKey] == nil {
+		data[tablesKey] = make(map[uint32]bool)
+	}
+	return data[tablesKey].(map[uint32]bool)
+}
+
+// renew replaces the connection if it has written many tables and the batch may change the schema.
+func (s *Session) renew(ctx context.Context, batch []Transaction) error {
+	if len(tablesOf(s.conn)) < tablesMax || !slices.ContainsFunc(batch, func(t Transaction) bool { return t.Payload.MayChangeSchema() }) {
+		return nil
+	}
+	s.drop()
+	if s.cfg.Shared == nil {
+		return s.reconnect(ctx)
+	}
+	s.using.holder.conn = nil
+	return s.using.lend(ctx, s)
 }
