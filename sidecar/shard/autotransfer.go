@@ -70,7 +70,7 @@ func (tr *Transfers) handOverWhileDrained(ctx context.Context) error {
 	}
 }
 
-// attemptDrain is one attempt that the region makes by itself. It only looks for a gap.
+// attemptDrain is one attempt to hand over that the region makes by itself. It holds no client, and only waits for a gap between transactions.
 func (tr *Transfers) attemptDrain(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, drainAttempt)
 	defer cancel()
@@ -107,7 +107,7 @@ func (tr *Transfers) handOverGently(ctx context.Context, how admin.TransferOptio
 }
 
 // HandOverDrained is an operator's attempt to hand over all shards that this drained region leads. It may hold new
-// transactions once, and fails only if that was in vain. StillLed tells of other obstacles.
+// transactions once, and fails only if that pause was in vain. StillLed tells of other obstacles.
 func (set *Set) HandOverDrained(ctx context.Context, pauseMax time.Duration) (*sidecarpb.HandOverReply, error) {
 	var g errgroup.Group
 	for _, s := range set.All() {
@@ -171,18 +171,17 @@ const (
 	handBackLook    = time.Second
 )
 
-// leadsBetterThan reports whether this region keeps the leadership although the preferred one could take it. The
-// stall for which that gave way may return with the load, and a server at risk may fail.
+// leadsBetterThan reports whether this region keeps the leadership although the preferred region could take it.
+// The stall for which that region gave way may return with the load, and a server at risk may fail.
 func (tr *Transfers) leadsBetterThan(preferred admin.RegionStatus) bool {
 	set := tr.shard.set
 	handicaps := set.handicapsByName(preferred.Name) | reportedHandicaps(preferred, preferred.Applied)
 	return !succession.Decide(succession.HandBack, set.OwnHandicaps(), []succession.Region{{Name: preferred.Name, Handicaps: handicaps}}).GivesWay
 }
 
-// handBack hands leadership to the preferred region when the consensus group says that
-// it is due. It is a planned transfer like one that an operator starts, because the
-// fence must close and commits in flight must become effective first; a hand-over by
-// the consensus group alone would leave unchosen commits behind.
+// handBack hands leadership to the preferred region when the consensus group says that a hand-back is due. It is a
+// planned transfer like one that an operator starts, because the fence must close and commits in flight must
+// become effective first; a hand-over by the consensus group alone would leave unchosen commits behind.
 func (tr *Transfers) handBack(ctx context.Context) error {
 	wait := handBackWaitMin
 	for {
@@ -222,7 +221,7 @@ func (tr *Transfers) handBack(ctx context.Context) error {
 // attempt to hand leadership over, the next one waits for roomWait, because each
 // attempt blocks writes for a moment.
 const (
-	roomInterval = 100 * time.Millisecond // of main; others are written less, and there may be hundreds
+	roomInterval = 100 * time.Millisecond // for main; the other logs are written less, and there may be hundreds
 	roomBeside   = 500 * time.Millisecond
 	roomWait     = 10 * time.Second
 	roomHandOver = 5 * time.Second

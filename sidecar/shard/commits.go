@@ -22,7 +22,7 @@ import (
 	"quorate/tracing/wait"
 )
 
-// Commits describes one shard's commits to operators and to the tracer, from the log and from what it remembers.
+// Commits describes one shard's commits to operators and to the tracer, from the log and from its cache of recent commits.
 type Commits struct {
 	shard     *Shard
 	relations *entry.RelationCache // for descriptions of entries
@@ -32,9 +32,9 @@ type Commits struct {
 // Relations returns the cache for decoding the shard's entries.
 func (cm *Commits) Relations() *entry.RelationCache { return cm.relations }
 
-// findCommit searches for a commit: for a transaction id in what is remembered, which may be more
-// than the log holds, and then in the log, from its end backwards until ctx ends. It returns the
-// slot, or 0, and from which slot on it has searched.
+// findCommit searches for a commit: by transaction id in the cache of recent commits, which may reach further back
+// than the log, and then in the log, from its end backwards until ctx ends. It returns the commit's slot, or 0,
+// and the first slot that it has searched.
 func (cm *Commits) findCommit(ctx context.Context, f *shardlog.Finder) (found, first paxosgroup.Slot, err error) {
 	if f.Xid != 0 {
 		if slot := cm.recent.Newest(f.Means).Slot; slot != 0 {
@@ -86,8 +86,7 @@ func (cm *Commits) Trace(ctx context.Context, r *diagnosispb.TraceRequest) (*dia
 	return reply, nil
 }
 
-// titleOf returns what an entry of the log is, for which the fragments of a large transaction need
-// not be read.
+// titleOf summarizes an entry of the log, without reading the fragments of a large transaction.
 func (cm *Commits) titleOf(d paxosgroup.Delivered) (*diagnosispb.Entry, error) {
 	e, p, err := shardlog.Title(d)
 	if err != nil {
@@ -115,7 +114,7 @@ func (cm *Commits) titleOf(d paxosgroup.Delivered) (*diagnosispb.Entry, error) {
 	return title, nil
 }
 
-// Recent returns the memory of when the newest commits passed their stages in this region.
+// Recent returns the cache of when the newest commits passed their stages in this region.
 func (cm *Commits) Recent() *recent.Commits { return cm.recent }
 
 // passage returns when a slot passed its stages in this region.
@@ -139,7 +138,7 @@ func (cm *Commits) passage(slot paxosgroup.Slot) *diagnosispb.Passage {
 	return p
 }
 
-// Passages returns this region's passage of a slot together with those of the others, which it asks.
+// Passages returns this region's passage of a slot together with the passages of the other regions, which it asks.
 func (cm *Commits) Passages(ctx context.Context, own *diagnosispb.Passage, slot uint64) []*diagnosispb.Passage {
 	own.Clock = &diagnosispb.Offset{} // all others are measured from this one
 	return fanout.Ask(ctx, cm.shard.cfg.Names(nil), fanout.OwnLimit, func(ctx context.Context, region string) (*diagnosispb.Passage, error) {
@@ -193,8 +192,9 @@ func (cm *Commits) ReadLog(ctx context.Context, from uint64, limit int, changes 
 	return nil
 }
 
-// Slowest describes the commits whose clients have waited longest, of those that this region has confirmed since a
-// time and still remembers. The slowest comes first. forgotten is the time after since whose commits may be missing.
+// Slowest describes the commits whose clients have waited longest, the slowest first. It considers the cached
+// commits that this region has confirmed since the given time. forgotten is the length of the period after since
+// whose commits may have left the cache.
 func (cm *Commits) Slowest(since time.Time, limit int) (commits []*diagnosispb.SlowCommit, forgotten time.Duration) {
 	var slowest []recent.Confirmation
 	forgotten = cm.recent.ForgottenSince(since)
@@ -216,7 +216,7 @@ func (cm *Commits) Slowest(since time.Time, limit int) (commits []*diagnosispb.S
 	return commits, forgotten
 }
 
-// entryOf returns what the log tells of a remembered commit, or else what is remembered.
+// entryOf describes a cached commit from the log, or from the cache if the log cannot be read there.
 func (cm *Commits) entryOf(c *recent.Commit) *diagnosispb.Entry {
 	if batch, err := cm.shard.group.Read(c.Slot, 1); err == nil {
 		if title, err := cm.titleOf(batch[0]); err == nil {
@@ -263,7 +263,7 @@ const (
 	marksLate  = 100 * time.Millisecond
 )
 
-// Judge returns what finds out which transactions of a lost leader took effect.
+// Judge returns the judge, which finds out which transactions of a lost leader took effect.
 func (set *Set) Judge() *verdict.Judge { return &set.judge }
 
 // advanceMarks keeps the judge's mark recent until ctx ends.
@@ -299,8 +299,8 @@ func (set *Set) placedUpTo() paxosgroup.Slot {
 	return 0
 }
 
-// positions returns a slot of main's log, and the last chosen one of each shard that is apart
-// there; nil if these are not known. The caller holds mu.
+// positions returns a slot of main's log, and the last chosen slot of each shard that is apart there; nil if these
+// are not known. The caller holds mu.
 func (set *Set) positions(main paxosgroup.Slot) []verdict.Position {
 	if main == 0 || !set.AllRunning() {
 		return nil

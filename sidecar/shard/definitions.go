@@ -17,7 +17,7 @@ import (
 	"quorate/tick"
 )
 
-// Definitions returns those of the secondary shards, dropped ones included.
+// Definitions returns the definitions of the secondary shards, dropped ones included.
 func (set *Set) Definitions() (all placement.Definitions) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -100,10 +100,10 @@ func (se *Session) redefine(ctx context.Context, ballot paxosgroup.Ballot, d pla
 	return err
 }
 
-// Schemas of main join a shard that stays apart. Package placement says in which steps; this file performs them.
+// Schemas of main join a shard that stays apart. Package placement says in which steps; the functions below perform them.
 
 const (
-	// joinsLook is how long RunRoles waits for main's replay at a time while schemas are on their way, and how soon it tries again.
+	// joinsLook is the timeout of each wait for main's replay while schemas are joining, and the pause before RunRoles retries.
 	joinsLook = 50 * time.Millisecond
 	// admittedWithin bounds the wait of AwaitAdmitted. It outlasts an election in the shard.
 	admittedWithin = 30 * time.Second
@@ -111,8 +111,8 @@ const (
 
 // joinState says how far the database has followed the joins of a shard, as slots of main's log.
 type joinState struct {
-	recorded paxosgroup.Slot // the shard has their schemas,
-	admitted paxosgroup.Slot // and the tables have its fence
+	recorded paxosgroup.Slot // the shard has the schemas of the joins up to here
+	admitted paxosgroup.Slot // the tables of the joins up to here have the shard's fence
 }
 
 // CheckJoin returns why main's leader cannot let schemas join a shard. It is catalog.ErrJoinNeedsFold if a fold would do.
@@ -194,12 +194,12 @@ func (s *Shard) AwaitAdmitted(ctx context.Context) error {
 
 // tendJoins does what is left of joins between the other steps of RunRoles. It returns when to look again; nil: at the next change.
 func (se *Session) tendJoins(ctx context.Context) (again <-chan time.Time, err error) {
-	var ballot paxosgroup.Ballot // in which the region takes the log's writes
+	var ballot paxosgroup.Ballot // the term in which the region takes the log's writes
 	se.mu.Lock()
 	if se.shard.Writable() {
 		ballot = se.role.proposing
 	}
-	known := !ballot.IsZero() || se.role.settled // what became of this region's proposals
+	known := !ballot.IsZero() || se.role.settled // the outcome of this region's proposals is known
 	arriving := se.shard.placed.Joins.After(min(se.shard.joins.admitted, se.shard.placed.Admitted))
 	se.mu.Unlock()
 	switch {
@@ -241,8 +241,8 @@ func (se *Session) cancelJoins(ctx context.Context) error {
 // errNotAdmitted ends an attempt to admit schemas, which is repeated later.
 var errNotAdmitted = errors.New("the admission has not taken effect")
 
-// admitJoins opens the tables of the joins that are due. first is the slot of the oldest one on its way. The leader takes their
-// sequences over, and notes in its log that this orders them from here on.
+// admitJoins opens the tables of the joins that are due. first is the slot of the oldest pending join. The leader takes their
+// sequences over, and notes in its log that this log orders them from here on.
 func (se *Session) admitJoins(ctx context.Context, ballot paxosgroup.Ballot, first paxosgroup.Slot) error {
 	s, main, leads := se.shard, se.set.main, !ballot.IsZero()
 	if leads {
@@ -303,7 +303,7 @@ func (se *Session) takeOver(ctx context.Context, conn *pgx.Conn, due placement.J
 	if err := se.conn.RestoreSequences(ctx, entry.FirstDatabase, conn, in); err != nil {
 		return err
 	}
-	// A region that a recovery has called lost may have admitted these, and handed out their values.
+	// A region that a recovery has called lost may have admitted these joins, and handed out values of their sequences.
 	if early := due.Between(0, se.set.main.RecoveredAt()); len(early) > 0 && se.set.recovered.SequenceMargin > 0 {
 		if err := sequence.Skip(ctx, conn, sequence.Schemas{Only: early.Schemas()}, se.set.recovered.SequenceMargin, false); err != nil {
 			return err
@@ -379,8 +379,8 @@ func (s *Shard) joinsIn(schemas map[string]bool) (state joinState) {
 	return state
 }
 
-// learnAdmissions asks other regions whether joins were admitted, in a region without a database. That reads only main's log, and
-// its gateway routes by these entries.
+// learnAdmissions asks other regions whether joins were admitted, in a region without a database. Such a region reads only main's
+// log, and its gateway routes by these entries.
 func (set *Set) learnAdmissions(ctx context.Context) error {
 	unadmitted := func() bool {
 		return slices.ContainsFunc(set.known, func(x *Shard) bool { return len(x.placed.Unadmitted()) > 0 })

@@ -16,8 +16,9 @@ import (
 	"quorate/sidecar/status/liveness"
 )
 
-// This file gathers what package succession decides by. Nothing here waits for the monitor, except for the name of the
-// preferred region: a leader also gives way when the goroutine that holds the monitor hangs.
+// The handicaps and rankings below gather the facts by which package succession decides. None of them waits for the
+// monitor, except for the name of the preferred region: a leader also gives way when the goroutine that holds the
+// monitor hangs.
 
 // handicapsByName returns the handicaps of a region that the cluster record, the profiles and the comparison show.
 func (set *Set) handicapsByName(region string) succession.Handicaps {
@@ -25,7 +26,7 @@ func (set *Set) handicapsByName(region string) succession.Handicaps {
 		succession.Differs.If(set.risk.differs(region))
 }
 
-// OwnHandicaps returns those of this region.
+// OwnHandicaps returns this region's handicaps.
 func (set *Set) OwnHandicaps() succession.Handicaps {
 	return set.handicapsByName(set.cfg.Region) | succession.AtRisk.If(set.risk.is())
 }
@@ -180,7 +181,7 @@ type Profiles interface {
 	StaleIndexes() bool
 	// Newer reports whether a region runs a newer major version of PostgreSQL than some voter.
 	Newer(region string) bool
-	// Changed returns a channel that is closed when these answers may have changed.
+	// Changed returns a channel that is closed when the answers of the other methods may have changed.
 	Changed() <-chan struct{}
 }
 
@@ -194,17 +195,17 @@ func (alikeProfiles) Changed() <-chan struct{} { return nil }
 // Profiles returns what is known of the regions' servers.
 func (set *Set) Profiles() Profiles { return cmp.Or[Profiles](set.profiles, alikeProfiles{}) }
 
-// risk has the faults with which a region goes on working, but should not lead. The zero value has none.
+// risk records the faults with which a region goes on working, but should not lead. The zero value has none.
 type risk struct {
 	mu        sync.Mutex    // no other lock is taken while it is held
 	on        bool          // this region's server has such a fault
 	closed    bool          // its pg_hba.conf would keep the applications out
 	differing []string      // the regions whose databases were found to differ from their leader's
 	own       string        // this region's name, if it knows by itself that it differs
-	next      chan struct{} // closed when one of these changes; nil if nobody waits for that
+	next      chan struct{} // closed when one of these fields changes; nil if nobody waits for a change
 }
 
-// SetAtRisk has this region campaign only after the others have had their chance, or ends that.
+// SetAtRisk sets whether this region campaigns only after the others have had their chance.
 func (set *Set) SetAtRisk(on bool) {
 	r := &set.risk
 	r.mu.Lock()
@@ -238,7 +239,7 @@ func (set *Set) SetDiffering(regions []string) {
 	}
 }
 
-// SetOwnDiffers is SetDiffering for what this region knows of its database without a comparison.
+// SetOwnDiffers is SetDiffering for a difference that this region knows of without a comparison.
 func (set *Set) SetOwnDiffers(differs bool) {
 	own := ""
 	if differs {
@@ -296,8 +297,8 @@ func (set *Set) AdoptedFrom() string {
 	return set.recovered.FromDatabase
 }
 
-// awaitsCopies reports whether no region may lead yet, because too few have the adopted database.
-// Only a region that has it asks. The caller does not hold mu.
+// awaitsCopies reports whether no region may lead yet, because too few regions have the adopted database. Only a
+// region that has that database calls it. The caller does not hold mu.
 func (set *Set) awaitsCopies() bool {
 	if set.AdoptedFrom() == "" {
 		return false

@@ -18,7 +18,7 @@ import (
 // followers are the other regions with a database, as they last answered.
 type followers []admin.RegionStatus
 
-// followers asks nobody.
+// followers returns the last answers of the other regions with a database. It sends no request.
 func (s *Shard) followers(st paxosgroup.Status) followers {
 	if s.others == nil {
 		return nil
@@ -42,8 +42,7 @@ func (f followers) standsStill(id paxosgroup.ReplicaID) bool {
 	return slices.ContainsFunc(f, func(r admin.RegionStatus) bool { return r.ReplicaID == id && replays(r) && r.StandsStill })
 }
 
-// stranded is the leader's alarm when no other database follows and copies of its own fail;
-// "": that is not so.
+// stranded returns the leader's alarm if no other database follows and re-seeding fails. Otherwise text is empty.
 func (f followers) stranded() (text, fix string) {
 	var failing []string
 	tooOld := false
@@ -74,7 +73,7 @@ func (f followers) needSpare() bool {
 // NeedsSpare reports whether the cluster has lost its redundancy, and gets it back when this region sends rows or an image.
 func (s *Shard) NeedsSpare() bool { return s.followers(s.group.Status()).needSpare() }
 
-// behind names the followers whose replay lags by more than the limit; "": none does, or the
+// behind names the followers whose replay lags by more than the limit. It returns "" if none does, or if the
 // others make a majority with the leader.
 func (f followers) behind(limit time.Duration) string {
 	var names []string
@@ -92,8 +91,8 @@ func (f followers) behind(limit time.Duration) string {
 	return fmt.Sprintf("replay in %s is more than %v behind", strings.Join(names, ", "), limit)
 }
 
-// slowFailover says that each region which could take over would first have much to replay; "": one
-// would not, or none could take over.
+// slowFailover returns a warning if each region that could take over would first have much to replay. It returns
+// "" if one of them is nearly up to date, or if none could take over.
 func (f followers) slowFailover() string {
 	var lags []string
 	for _, r := range f {
@@ -111,7 +110,7 @@ func (f followers) slowFailover() string {
 	return fmt.Sprintf("a failover would have to wait for replay: every region that could take over is more than %v behind (%s)", admin.TakeOverLagMax, strings.Join(lags, ", "))
 }
 
-// NoFollowerSeedable is the value of the metric: 1 while this region leads and has that alarm.
+// NoFollowerSeedable is the value of the metric: 1 while this region leads and has the alarm of followers.stranded.
 func (s *Shard) NoFollowerSeedable() float64 {
 	st := s.group.Status()
 	if text, _ := s.followers(st).stranded(); text != "" && st.Role == paxosgroup.Leader {
@@ -120,10 +119,10 @@ func (s *Shard) NoFollowerSeedable() float64 {
 	return 0
 }
 
-// AppliedInAll returns the position up to which all of remote_apply_regions have applied
-// what this region wrote in any shard, and the region that is furthest behind. With
-// several logs nobody waits: replay of one in this region may need a lock that a COMMIT
-// holds, and what that waits for may need one in the other region. The caller holds mu.
+// AppliedInAll returns the position up to which all of remote_apply_regions have applied what this region wrote in
+// any shard, and the region that is furthest behind. With several logs nobody waits: replay of one log in this
+// region may need a lock that a COMMIT holds, while the replay for which that COMMIT waits needs such a lock in
+// the other region. The caller holds mu.
 func (set *Set) AppliedInAll(shards []*Shard, statuses []paxosgroup.Status) (to entry.LSN, behind string) {
 	to = math.MaxUint64
 	if set.severalLogs() {

@@ -18,9 +18,10 @@ import (
 )
 
 // A shard's tables may have foreign keys to main. No region may show such a row before its parent, so the shard's log says how
-// much of main's its commits need.
+// much of main's log its commits need.
 
-// AddsKeys is a capture.Config's AddsKeys. Any client can send that message, so a commit of another log is not waited for.
+// AddsKeys implements capture.Config.AddsKeys. Any client can send the message that announces new keys, so a commit of another
+// log than main's is not waited for.
 func (set *Set) AddsKeys(end entry.LSN, replayed bool) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -30,7 +31,7 @@ func (set *Set) AddsKeys(end entry.LSN, replayed bool) {
 	set.keys.Add(end)
 }
 
-// GatherNeeds precedes the first payload of a commit. It gathers an entry Needs if the database has got keys since the last one.
+// GatherNeeds precedes the first payload of a commit. It gathers an entry Needs if the database has got keys since the last such entry.
 func (s *Shard) GatherNeeds(ctx context.Context, term paxosgroup.Ballot) error {
 	set := s.set
 	var need placement.Need
@@ -99,7 +100,7 @@ func (r *replayer) awaitMain(ctx context.Context, at paxosgroup.Slot, p *entry.P
 	return nil
 }
 
-// visibleEvery is how often replay looks whether a confirmed COMMIT has ended.
+// visibleEvery is how often replay checks whether a confirmed COMMIT has ended.
 const visibleEvery = 2 * time.Millisecond
 
 // awaitOwnCommits returns when other sessions see this database's own commits between two slots of main's log. These count as applied
@@ -138,7 +139,7 @@ func (s *Shard) Needed() paxosgroup.Slot { return s.role.needed }
 // roundRetry is the pause after a failed attempt to catch up with main.
 const roundRetry = 100 * time.Millisecond
 
-// roundWithin is as long as quorate.await_parents waits.
+// roundWithin is the timeout of a round, which equals that of quorate.await_parents.
 const roundWithin = 10 * time.Second
 
 // ServeParents catches up with main for the sessions that miss the parent of a foreign key, until ctx ends. It has a session with the

@@ -11,11 +11,12 @@ import (
 	"quorate/sidecar/cluster/placement"
 )
 
-// Fresh returns when this region's database shows every commit that was acknowledged in
-// any region before the call. It returns the slot of main's log up to which that is.
+// Fresh returns when this region's database shows every commit that was acknowledged in any region before the
+// call. It returns the slot of main's log up to which the database is known to be fresh.
 func (set *Set) Fresh(ctx context.Context) (paxosgroup.Slot, error) { return set.FreshIn(ctx, nil) }
 
-// FreshIn is Fresh for main's log and those of some shards; nil: of all. A name that no shard has stands for all.
+// FreshIn is Fresh for main's log and the logs of the named shards. A nil list, or a name that no shard has,
+// selects all logs.
 //
 // Main's read index comes first, because main's log says which other logs exist: see ReadTargets of
 // placement.Directory.
@@ -53,7 +54,7 @@ func (set *Set) FreshIn(ctx context.Context, logs []string) (paxosgroup.Slot, er
 	if err := g.Wait(); err != nil {
 		return 0, err
 	}
-	// All at the same moment: the database may be replaced by an older image meanwhile.
+	// All targets must be reached at the same moment, because the database may be replaced by an older image meanwhile.
 	var behind placement.ReadTarget[*Shard]
 	var applied paxosgroup.Slot
 	err = set.mu.Await(ctx, func() bool {
@@ -75,7 +76,7 @@ func (set *Set) FreshIn(ctx context.Context, logs []string) (paxosgroup.Slot, er
 	return index, nil
 }
 
-// hasten has replay apply everything up to a slot without a rest before it.
+// hasten has replay apply everything up to a slot without pausing between batches.
 func (s *Shard) hasten(slot paxosgroup.Slot) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -104,8 +105,8 @@ func (s *Shard) AppliedWhole() paxosgroup.Slot {
 	return s.view.large.Whole(s.role.applied)
 }
 
-// OwnTransactions returns the ids, from xmin on, of this database's effective commits in the slots after one and up
-// to another. They count as applied while their sessions may still be in COMMIT.
+// OwnTransactions returns the ids, from xmin on, of this database's effective commits in the slots above after and
+// up to through. They count as applied while their sessions may still be in COMMIT.
 func (s *Shard) OwnTransactions(after, through paxosgroup.Slot, xmin uint64) []uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()

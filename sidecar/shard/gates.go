@@ -81,9 +81,9 @@ func (se *Session) openMissing(ctx context.Context, ballot paxosgroup.Ballot) er
 	return err
 }
 
-// reopenFence lets clients write again after an attempt to close, in the same term. What is
-// still open stays as it is: it may have been opened in an earlier term of this region, and to
-// replace that takes a lock which clients hold that wait in COMMIT.
+// reopenFence lets clients write again after an attempt to close, in the same term. A gate that is still open
+// stays as it is: it may have been opened in an earlier term of this region, and replacing it takes a lock that
+// clients hold while they wait in COMMIT.
 func (se *Session) reopenFence(ctx context.Context, ballot paxosgroup.Ballot) error {
 	var open bool
 	err := se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
@@ -104,8 +104,8 @@ func (se *Session) reopenFence(ctx context.Context, ballot paxosgroup.Ballot) er
 	return se.openFenceAgain(ctx, ballot)
 }
 
-// closeGates is the opposite of openGates. When it returns nil, no transaction is running that could
-// still commit to this shard's log. Transactions in flight have wait to end by themselves.
+// closeGates is the opposite of openGates. When it returns nil, no transaction is running that could still commit
+// to this shard's log. Transactions in flight get the duration wait to end by themselves.
 func (se *Session) closeGates(ctx context.Context, conn *pgx.Conn, ballot paxosgroup.Ballot, wait time.Duration) error {
 	counter, replica := int64(ballot.Counter), int64(ballot.Replica)
 	se.mu.Lock()
@@ -131,7 +131,7 @@ func (se *Session) closeGates(ctx context.Context, conn *pgx.Conn, ballot paxosg
 	})
 }
 
-// newestBallot returns a ballot, or that of the fence in conn's database if that is newer.
+// newestBallot returns the newer of ballot and the ballot of the fence in conn's database.
 func (se *Session) newestBallot(ctx context.Context, conn *pgx.Conn, ballot paxosgroup.Ballot) (paxosgroup.Ballot, error) {
 	fence, err := catalog.ReadFence(ctx, conn, se.shard.name)
 	if its := (paxosgroup.Ballot{Counter: uint64(fence.Counter), Replica: paxosgroup.ReplicaID(fence.Replica)}); ballot.Less(its) {
@@ -159,7 +159,7 @@ func (se *Session) spared(db entry.Database) []uint32 {
 	return se.shard.Neighbours()
 }
 
-// Neighbours are the groups of the other shards that this region leads.
+// Neighbours returns the groups of the other shards that this region leads.
 func (s *Shard) Neighbours() []uint32 {
 	s.mu.Lock()
 	defer s.mu.Unlock()

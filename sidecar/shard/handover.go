@@ -24,14 +24,14 @@ const (
 	// closedMax is how long this region refuses writes before it hands over, or gives up and
 	// takes them again.
 	closedMax = 2 * time.Second
-	// DrainMin is what is left of that at least for commits in flight.
+	// DrainMin is the least time that commits in flight get, however little of closedMax is left.
 	DrainMin = 500 * time.Millisecond
 	// openedWithin is how long another region may take to open its term, once this one has
 	// stepped down.
 	openedWithin = 10 * time.Second
 )
 
-// handedOver is when the steps of a planned transfer happened on the old leader.
+// handedOver records when the steps of a planned transfer happened on the old leader.
 type handedOver struct {
 	begun   time.Time // began to refuse writes
 	drained time.Time // all commits in flight had ended
@@ -53,9 +53,9 @@ func (e *keptError) Error() string {
 
 func (e *keptError) Unwrap() []error { return []error{admin.ErrNotTransferred, e.err} }
 
-// handOver performs a planned transfer: writes stop, commits in flight become
-// effective, then the other region opens its term. If that takes too long, this region takes
-// writes again. Unless ends is zero, the transactions that are still open at that time are ended.
+// handOver performs a planned transfer: writes stop, commits in flight become effective, then the other region
+// opens its term. If that takes too long, this region takes writes again. Unless ends is zero, the transactions
+// that are still open at the time ends are ended.
 func (se *Session) handOver(ctx context.Context, to paxosgroup.ReplicaID, why paxosgroup.Reason, ends time.Time) (handedOver, error) {
 	var h handedOver
 	se.mu.Lock()
@@ -110,7 +110,7 @@ func (se *Session) handOver(ctx context.Context, to paxosgroup.ReplicaID, why pa
 		return reopen(err)
 	}
 	se.mu.Update(se.shard.fenceYielded)
-	if !ends.IsZero() && time.Until(until) < closedMax/2 { // transactions may have been ended, and not for nothing
+	if !ends.IsZero() && time.Until(until) < closedMax/2 { // transactions may have been ended, and that should not be in vain
 		until = time.Now().Add(closedMax / 2)
 	}
 	if err := se.drainUntil(ctx, until); err != nil {
@@ -139,8 +139,8 @@ func (se *Session) handOver(ctx context.Context, to paxosgroup.ReplicaID, why pa
 	return h, nil
 }
 
-// yieldGates closes the gates, and ends what could still write. Before it ends a session, all
-// commits in flight are effective, so that the transfer does not fail because of them.
+// yieldGates closes the gates, and ends the sessions that could still write. Before it ends a session, all commits
+// in flight are effective, so that the transfer does not fail because of them.
 func (se *Session) yieldGates(ctx context.Context, ballot paxosgroup.Ballot, p catalog.Patience) error {
 	counter, replica := int64(ballot.Counter), int64(ballot.Replica)
 	var writers atomic.Bool
@@ -176,7 +176,7 @@ func (se *Session) yieldGates(ctx context.Context, ballot paxosgroup.Ballot, p c
 	return se.Control(ctx, se.endWriters)
 }
 
-// drainUntil is drain with a bound that costs no connection.
+// drainUntil is drain with a deadline whose expiry does not close the connection.
 func (se *Session) drainUntil(ctx context.Context, until time.Time) error {
 	end, err := se.Nudge(ctx)
 	if err != nil {
@@ -211,7 +211,7 @@ const (
 // and counts them.
 type openTransactions struct {
 	shard *Shard
-	force bool // end them
+	force bool // end the transactions, and do not wait for them
 	// wait is zero if the region is leaving, and has no time to count either.
 	wait clients.Wait
 
@@ -273,7 +273,7 @@ func (o *openTransactions) awaited(ctx context.Context, processes []uint32) ([]c
 }
 
 // holdClients has the gateways' clients wait for the next leader; see Clients. The transactions that are open at the time ends are
-// to be ended; zero: none is.
+// to be ended; if ends is zero, none is.
 func (o *openTransactions) holdClients(ctx context.Context, to string) (since, ends time.Time, release func(stays bool), err error) {
 	s, gateways, leaving := o.shard, o.shard.set.clients, o.wait.Until.IsZero()
 	counts := !leaving && o.connect(ctx) == nil // before anyone waits; list reports a failure
@@ -353,7 +353,7 @@ const lastSweepWithin = time.Second
 func (se *Session) sweepUnreported(ctx context.Context) {
 	until := time.Now().Add(lastSweepWithin)
 	sweep := func(ctx context.Context, _ entry.Database, conn *pgx.Conn) (err error) {
-		// Each call sends what belongs in one log.
+		// Each call sends the changes that belong in one log.
 		for complete := false; !complete && err == nil && time.Until(until) > time.Millisecond; {
 			complete, err = catalog.SendUnreported(ctx, conn, true, time.Until(until))
 		}

@@ -12,13 +12,12 @@ import (
 	"quorate/sidecar/shard/seeding"
 )
 
-// ImageSlot returns the slot of the shard's log that describes the database while replay rests.
-// The caller holds mu.
+// ImageSlot returns the slot of the shard's log that describes the database while replay rests. The caller holds
+// mu.
 //
-// That log must include a large transaction in flight from its first fragment on. Fragments
-// write nothing, and applying sequence marks between them twice does no harm, so an earlier
-// slot describes the database as well. The beginning of such a transaction is known only for
-// the part of the log that was learned.
+// The log after that slot must include a large transaction in flight from its first fragment on. Fragments write
+// nothing, and applying sequence marks between them twice does no harm, so an earlier slot describes the database
+// as well. The beginning of such a transaction is known only for the part of the log that was learned.
 func (s *Shard) ImageSlot() (paxosgroup.Slot, error) {
 	if s.role.conflict != "" { // seen since the export began
 		return 0, UnlikeLog(s.role.conflict)
@@ -26,7 +25,7 @@ func (s *Shard) ImageSlot() (paxosgroup.Slot, error) {
 	if s.session == nil {
 		return 0, ErrNotSettled
 	}
-	// applied counts entries that were read together when the last of them is applied.
+	// role.applied counts entries that were read together only when the last of them is applied.
 	slot := max(s.role.applied, paxosgroup.Slot(s.session.replays.Applied()))
 	if !s.session.databases.Complete() || s.session.replays.Beyond(uint64(slot)) {
 		return 0, ErrNotSettled
@@ -73,9 +72,9 @@ func (s *Shard) abandonRunning(why string) {
 
 // WantedImage is an image that should be loaded.
 type WantedImage struct {
-	Shard *Shard          // whose replay has stopped
+	Shard *Shard          // the shard whose replay has stopped
 	Above paxosgroup.Slot // the image must include all entries up to this slot of its log
-	Asked bool            // by an operator, even if replay has not stopped
+	Asked bool            // an operator wants it, even if replay has not stopped
 }
 
 // Needed reports whether the image is still needed. The caller holds mu.
@@ -132,8 +131,8 @@ func (set *Set) HoldSchemaChanges() (release func()) {
 	return func() { set.mu.Update(func() { set.schemaHolds-- }) }
 }
 
-// holdsSchemaChanges reports whether replay must wait. Clients that would wait for it to write count
-// more than an image. The caller holds mu.
+// holdsSchemaChanges reports whether replay must wait. It need not if writers would wait for it, because they
+// matter more than an image. The caller holds mu.
 func (s *Shard) holdsSchemaChanges() bool {
 	if s.set.schemaHolds == 0 || slices.Contains(s.cfg.Current().RemoteApplyRegions, s.cfg.Region) {
 		return false

@@ -22,7 +22,7 @@ type slotTimes struct {
 
 const (
 	slotTimesMax = 4096
-	// A time may be too early by this part of its age. A year then takes less than a third of slotTimesMax.
+	// A time may be too early by its age divided by slotTimesPrecision. A year then takes less than a third of slotTimesMax.
 	slotTimesPrecision = 32
 )
 
@@ -38,7 +38,7 @@ func (t *slotTimes) add(slot paxosgroup.Slot, now time.Time) {
 	t.times = append(t.times, now)
 }
 
-// thin joins neighbours that are close to each other for their age.
+// thin merges neighbouring records whose times are close, relative to their age.
 func (t *slotTimes) thin(now time.Time) {
 	last := 0
 	for i := 1; i < len(t.slots); i++ {
@@ -71,7 +71,7 @@ func (s *Shard) unreceived(learned paxosgroup.Slot) time.Duration {
 	return 0
 }
 
-// dataAge returns the age of the oldest entry that this region's database lacks, whether or not its log has that. The caller holds mu.
+// dataAge returns the age of the oldest entry that this region's database lacks, whether or not its log has the entry. The caller holds mu.
 func (s *Shard) dataAge(now time.Time) time.Duration {
 	return max(s.view.chosenAt.lag(s.role.applied, s.view.learned, now), s.unreceived(s.view.learned))
 }
@@ -151,11 +151,11 @@ func (s *Shard) withArrears(status admin.ClusterStatus) admin.ClusterStatus {
 	return status
 }
 
-// standsAfter is how long replay may stand still and count, unless its region says that it is at work.
+// standsAfter is how long a follower's replay may stand still and still count for the lag, unless its region says that it is at work.
 const standsAfter = 5 * time.Second
 
-// catchUpShare is how fast a database must make up for a standstill before writers are slowed for
-// it: by the time that passes, divided by this.
+// catchUpShare sets how fast a database must make up for a standstill before writers are slowed for it: the
+// excused lag shrinks by the elapsed time divided by catchUpShare.
 const catchUpShare = 4
 
 // pacer tells a leader how far behind the databases are that it needs.
@@ -171,14 +171,13 @@ type progress struct {
 	catchUp pacing.CatchUp
 }
 
-// lag returns the lag of the slowest database in the fastest majority, which includes
-// the leader's own: see pacing.CatchUp. A database that is behind and does not move is left out if its region
-// is down, stopped, being re-seeded or held by an image, because slower writes would not help. One that
-// follows counts, however long a batch takes. Also left out is one whose sidecar
-// has just started: it reports slot 0 until it knows its database, and then where that
-// stands. Nor does a database count while its replay waits for a lock or runs one long
-// command, and the lag from that counts only if replay is slow to make up for it.
-// behind returns how long ago the slot after the given one was chosen.
+// lag returns the lag of the slowest database in the fastest majority, which includes the leader's own: see
+// pacing.CatchUp. A database that is behind and does not move is left out if its region is down, stopped, being
+// re-seeded or held by an image, because slower writes would not help. A database that follows counts, however
+// long a batch takes. Also left out is a database whose sidecar has just started: it reports slot 0 until it knows
+// its database, and then the database's position. Nor does a database count while its replay waits for a lock or
+// runs one long command, and the lag from that counts only if replay is slow to make up for it. behind returns how
+// long ago the slot after the given one was chosen.
 func (p *pacer) lag(st paxosgroup.Status, others followers, now time.Time, behind func(applied paxosgroup.Slot) time.Duration) time.Duration {
 	if p.seen == nil {
 		p.seen = make(map[paxosgroup.ReplicaID]progress)
@@ -221,8 +220,8 @@ func (p *pacer) lag(st paxosgroup.Status, others followers, now time.Time, behin
 	return lags[min(needed, len(lags))-1]
 }
 
-// slowed says that replay is behind, names the disk or the table that keeps it there if one does, and says
-// how to look at it; "": it is not behind. The caller holds mu.
+// slowed returns a warning if replay is behind, and otherwise "". The warning names the disk or the table that
+// slows replay, if one does, and fix says how to investigate. The caller holds mu.
 func (s *Shard) slowed(lag time.Duration) (text, fix string) {
 	if lag <= s.cfg.Replay.MaxLag || s.session == nil {
 		return "", ""
@@ -235,8 +234,8 @@ func (s *Shard) slowed(lag time.Duration) (text, fix string) {
 	return text, cmp.Or(fix, health.FollowStatus)
 }
 
-// heldUp names the session whose lock has held up replay for longer than the given time, and
-// how to end it; "": none has. Shorter waits are normal: they end by themselves.
+// heldUp names the session whose lock has held up replay for longer than the given time, and says how to end it.
+// It returns "" if there is no such session. Shorter waits are normal: they end by themselves.
 func heldUp(b *replay.Blocker, longer time.Duration) (text, fix string) {
 	if b == nil {
 		return "", ""

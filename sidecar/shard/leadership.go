@@ -32,8 +32,7 @@ func (s *Shard) logLeaders(ctx context.Context) error {
 		if st.Role == paxosgroup.Leader {
 			led = st.Ballot
 		}
-		// A region that catches up learns of past terms too: only that of the leader that
-		// it hears counts.
+		// A region that catches up learns of past terms too: only the term of the leader that it hears counts.
 		if term := st.Judge.Term; term != known && term == st.Promised && term.Replica == st.Leader {
 			if st.Leader != st.ID {
 				s.logLeader(st, known)
@@ -177,8 +176,8 @@ func (set *Set) GiveWay(why error) {
 	}
 }
 
-// Names lists the shards that take part, main first, and returns a channel that is closed
-// when there may be another. None is ever removed.
+// Names lists the shards that take part, main first, and returns a channel that is closed when there may be
+// another shard. No shard is ever removed.
 func (set *Set) Names() (names []string, changed <-chan struct{}) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -188,7 +187,7 @@ func (set *Set) Names() (names []string, changed <-chan struct{}) {
 	return names, set.nextRoute()
 }
 
-// Schemas lists the schemas of a shard, without those that are joining it; none: it is main, or unknown.
+// Schemas lists the schemas of a shard, without those that are joining it. It returns none for main, and for an unknown shard.
 func (set *Set) Schemas(shard string) []string {
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -208,8 +207,8 @@ func (set *Set) Joining(shard string) []string {
 	return nil
 }
 
-// route returns a shard, and that whose log orders its commits: both are nil if it does not
-// take part. moved is closed when that may be another.
+// route returns the named shard, and the shard whose log orders its commits. Both are nil if the shard does not
+// take part. moved is closed when another log may order the commits.
 func (set *Set) route(shard string) (s, log *Shard, moved <-chan struct{}) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -223,7 +222,7 @@ func (set *Set) route(shard string) (s, log *Shard, moved <-chan struct{}) {
 	return s, set.main, moved
 }
 
-// Folded reports whether main's log orders the commits of a shard beside it.
+// Folded reports whether main's log orders the commits of a secondary shard.
 func (set *Set) Folded(shard string) bool {
 	s, log, _ := set.route(shard)
 	return s != log
@@ -255,7 +254,7 @@ func (set *Set) OwnTerm(shard string) (order [3]uint64, leads bool) {
 	return [3]uint64{uint64(s.placed.Decided), st.Ballot.Counter, uint64(st.Ballot.Replica)}, st.Role == paxosgroup.Leader && s.Apart() == (s == log)
 }
 
-// Opened returns when this region last learned from a log that a region has begun a term there; zero: it has not.
+// Opened returns when this region last learned from a log that a region has begun a term there, or zero if it has not.
 func (set *Set) Opened(region string) (at time.Time) {
 	set.mu.Lock()
 	defer set.mu.Unlock()

@@ -24,11 +24,11 @@ type logView struct {
 	term        termInfo           // the current effective term
 	lastForeign paxosgroup.Ballot  // term of the last effective opening by another incarnation
 	ground      cluster.Checkpoint // what was known at the slot where the log begins
-	foreign     []foreignTerm      // effective openings by other incarnations after that
-	large       shardlog.Spans     // large transactions after that
-	runs        shardlog.Runs      // transactions with pieces after that
+	foreign     []foreignTerm      // effective openings by other incarnations after ground
+	large       shardlog.Spans     // large transactions after ground
+	runs        shardlog.Runs      // transactions with pieces after ground
 	sending     sending
-	skipped     paxosgroup.Slot // of the last skippedMark
+	skipped     paxosgroup.Slot // the slot of the last skippedMark
 	chosenAt    slotTimes       // when slots were chosen here, to express lag as a time
 	undated     paxosgroup.Slot // up to here, chosenAt only knows when the slots were read from the log
 
@@ -143,7 +143,7 @@ const BehindEvery = 500 * time.Millisecond
 // witnessed is what a region without a database knows of the placements.
 type witnessed struct {
 	learned     paxosgroup.Slot // main's log was read up to here
-	knowsShards bool            // also those from before its beginning
+	knowsShards bool            // the shards that were made before the log's beginning are known too
 }
 
 // witness runs a region without a database, also a gateway. The group votes and keeps the log by
@@ -191,9 +191,9 @@ func (s *Shard) witness(ctx context.Context) error {
 	}
 }
 
-// learnShards takes in the secondary shards that another region knows: the witness's log of
-// main may begin after the entries that made them. It reports whether one has answered. Only regions
-// with a database are asked, because the others may have the same gap.
+// learnShards takes in the secondary shards that another region knows: the witness's log of main may begin after
+// the entries that made them. It reports whether a region has answered. Only regions with a database are asked,
+// because the others may have the same gap.
 func (s *Shard) learnShards(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
@@ -222,8 +222,8 @@ func (s *Shard) learnShards(ctx context.Context) bool {
 	return false
 }
 
-// learnPlacements reads main's log for what concerns other shards, in a region without a
-// database, which learns nothing else from it.
+// learnPlacements reads main's log for the entries about other shards, in a region without a database, which
+// learns nothing else from it.
 func (set *Set) learnPlacements(ctx context.Context) error {
 	reader := shardlog.NewReader(set.main.group, set.main.group.Status().Base+1)
 	for {

@@ -38,8 +38,8 @@ func (s *Shard) decides(ctx context.Context, do func(context.Context, *Session, 
 	})
 }
 
-// AwaitWritable returns when this region takes the writes that go to the shard's log: after
-// an election that takes a moment.
+// AwaitWritable returns when this region takes the writes that go to the shard's log: this takes a moment after an
+// election.
 func (s *Shard) AwaitWritable(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, promoteWithin)
 	defer cancel()
@@ -109,7 +109,7 @@ func (s *Shard) Make(ctx context.Context, name string, schemas []string, leader 
 	})
 }
 
-// CheckLeader returns why a region cannot be the preferred one of a shard.
+// CheckLeader returns why a region cannot be the preferred leader of a shard.
 func (s *Shard) CheckLeader(leader string) error {
 	var able []string
 	for _, r := range s.cfg.Staying() {
@@ -191,9 +191,9 @@ func unknownStep(step placement.Step) error {
 	return fmt.Errorf("this move has no step %q: report this as a bug", step)
 }
 
-// separate checks that nothing joins a folded shard with another, and gives its new tables the
-// shard's fence. That is final only behind a closed gate; before, it spares writers a pause.
-// refers reports that the shard has foreign keys to main.
+// separate checks that nothing joins a folded shard with another, and gives its new tables the shard's fence. The
+// result is final only behind a closed gate; a call before the gate closes spares writers a needless pause. refers
+// reports that the shard has foreign keys to main.
 func (se *Session) separate(ctx context.Context, name string) (refers bool, err error) {
 	found, err := catalog.Crossing(ctx, se.ctl, name)
 	if err != nil {
@@ -232,8 +232,7 @@ func (s *Shard) AwaitLeader(ctx context.Context) error {
 	}
 }
 
-// Fold gives a shard's commits back to main's log, after the region that leads it has
-// closed it.
+// Fold gives a shard's commits back to main's log, after the region that leads it has closed its log.
 func (s *Shard) Fold(ctx context.Context, name string) error {
 	x, err := s.set.Find(name)
 	if err != nil {
@@ -388,13 +387,13 @@ func (se *Session) openLog(ctx context.Context, ballot paxosgroup.Ballot) error 
 	return se.placeIn(ctx, ballot, &p, func() bool { return se.shard.placed.Opened >= decided })
 }
 
-// CloseLog ends the writes of a shard that this region leads, because main's log is about to
-// order them. It returns since when.
+// CloseLog ends the writes of a shard that this region leads, because main's log is about to order them. It
+// returns the time when writes stopped.
 func (s *Shard) CloseLog(ctx context.Context) (closed time.Time, err error) {
 	s.mu.Lock()
 	already := s.placed.AwaitsFold()
 	s.mu.Unlock()
-	if already { // by a command whose region no longer leads main
+	if already { // closed by a command whose region no longer leads main
 		return time.Now(), nil
 	}
 	return closed, s.decides(ctx, func(ctx context.Context, se *Session, ballot paxosgroup.Ballot) error {
@@ -467,8 +466,8 @@ func (se *Session) schemas(db entry.Database) sequence.Schemas {
 	return se.set.DirectoryOf(db).SequencesOf(se.shard)
 }
 
-// PlaceAll records the shards in the database as its main log has them, in case this
-// region's own leadership ended between a decision and that.
+// PlaceAll records the shards in the database as its main log has them, in case this region's own leadership ended
+// between a decision and its record.
 func (se *Session) PlaceAll(ctx context.Context) error {
 	var due []catalog.Placed
 	se.mu.Lock()
@@ -526,13 +525,13 @@ func (s *Shard) placedAs() catalog.Placed {
 const (
 	// nextWriterWithin bounds the wait. It outlasts the default of replay.max_reader_delay.
 	nextWriterWithin = 40 * time.Second
-	// nearSoon is how long to hope for a lag of nearLag, before nearLagMax will do.
+	// nearSoon is how long AwaitNextWriter insists on a lag of at most nearLag, before it accepts nearLagMax.
 	nearSoon = 2 * time.Second
 )
 
-// AwaitNextWriter returns when the region that leads the log to has applied what is chosen in
-// the log from by now, and keeps up with it. The lag alone does not tell: a schema change that
-// was chosen a moment ago may take minutes.
+// AwaitNextWriter returns when the leader of the shard "to" has applied all entries that are chosen by now in the
+// log of the shard "from", and keeps up with it. The lag alone does not tell: a schema change that was chosen a
+// moment ago may take minutes.
 func AwaitNextWriter(ctx context.Context, from, to *Shard) error {
 	ctx, cancel := context.WithTimeout(ctx, nextWriterWithin)
 	defer cancel()
@@ -561,7 +560,7 @@ func AwaitNextWriter(ctx context.Context, from, to *Shard) error {
 	}
 }
 
-// keepsUp reports whether a region is near enough to the end of a log, after so long a wait.
+// keepsUp reports whether a region is near enough to the end of a log, given how long the caller has waited.
 func keepsUp(r admin.RegionStatus, goal paxosgroup.Slot, waited time.Duration) bool {
 	return r.Reachable && r.Applied >= goal && r.Unfit == "" && !r.Decoding && (r.Lag <= nearLag || waited >= nearSoon && r.Lag <= nearLagMax)
 }

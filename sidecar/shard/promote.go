@@ -80,8 +80,8 @@ func (se *Session) openForWrites(ctx context.Context, ballot paxosgroup.Ballot) 
 		return err
 	}
 	health.WaitFor(ctx, "a majority to grant it the lease", stepWithin)
-	// The lease keeps two regions from being open at the same time. What the lease
-	// cannot prevent, the rules for terms do.
+	// The lease keeps two regions from being open at the same time. The rules for terms prevent what the lease
+	// cannot.
 	for {
 		changed := se.group.StatusChanged()
 		if se.group.Status().LeaseUntil > se.set.now() {
@@ -97,8 +97,8 @@ func (se *Session) openForWrites(ctx context.Context, ballot paxosgroup.Ballot) 
 	return se.openTerm(ctx, o)
 }
 
-// applyInherited returns when the opening is proposed, and everything before it is applied. The group
-// holds the opening back until then, so that a replay which stops has made nobody's commits void.
+// applyInherited returns when the opening is proposed, and everything before it is applied. The group holds the
+// opening back until replay has caught up, so that a replay which stops has made nobody's commits void.
 func (se *Session) applyInherited(ctx context.Context) error {
 	for {
 		changed := se.group.StatusChanged()
@@ -193,8 +193,8 @@ func (se *Session) moveSequences(ctx context.Context) error {
 
 // openTerm opens the fence in a term for which the database is ready.
 func (se *Session) openTerm(ctx context.Context, o opening) error {
-	// Before the term begins: until then the region judges changes of roles as a follower, and so
-	// goes on confirming commits.
+	// Drain before the term begins: until then the region judges changes of roles as a follower, and so goes on
+	// confirming commits.
 	if err := se.drainEarlyCommits(ctx); err != nil {
 		return err
 	}
@@ -257,8 +257,8 @@ func (se *Session) openFenceAgain(ctx context.Context, ballot paxosgroup.Ballot)
 	return se.openFence(ctx, ballot, 0)
 }
 
-// openFence opens the fence, and records the horizon for writers from now on. 0 keeps
-// the current one, because no other region's term came since. The caller has drained early commits.
+// openFence opens the fence, and records the horizon for writers from now on. A horizon of 0 keeps the current
+// one, because no other region's term came since. The caller has drained early commits.
 func (se *Session) openFence(ctx context.Context, ballot paxosgroup.Ballot, horizon uint64) error {
 	health.WaitFor(ctx, "PostgreSQL to open the fence", stepWithin)
 	if err := se.conn.NoteLeading(); err != nil {
@@ -288,13 +288,13 @@ func (se *Session) openFence(ctx context.Context, ballot paxosgroup.Ballot, hori
 	return err
 }
 
-// catchUpLook is the interval at which a region that was elected looks whether it should give up.
+// catchUpLook is the interval at which a region that was elected checks whether it should give up.
 const catchUpLook = 500 * time.Millisecond
 
 // errOpening refuses what only a region that takes writes can do.
 var errOpening = errors.New("this region was elected, and takes no writes until its database has applied the log: see paxosctl status")
 
-// catchUp returns how far this region is.
+// catchUp returns this region's progress in applying the log.
 func (se *Session) catchUp() succession.Progress {
 	chosen, _ := se.group.Chosen()
 	st := se.group.Status()
@@ -310,7 +310,7 @@ func (se *Session) catchUp() succession.Progress {
 	}
 }
 
-// untilGivenUp returns why a promotion should end, or nil when ctx has ended. steps counts the steps that it has begun.
+// untilGivenUp returns why a promotion should end, or nil when ctx has ended. steps counts the steps that the promotion has begun.
 func (se *Session) untilGivenUp(ctx context.Context, steps *atomic.Int64) *succession.Withdrawal {
 	begun, preferred := time.Now(), se.shard.Preferred()
 	promotion := succession.NewPromotion(begun, se.shard.transfers.withdrawals)
@@ -319,7 +319,7 @@ func (se *Session) untilGivenUp(ctx context.Context, steps *atomic.Int64) *succe
 	defer tick.Stop()
 	for {
 		var requests chan request
-		if time.Since(begun) > promoteWithin { // before that, they wait for the end of the step
+		if time.Since(begun) > promoteWithin { // a younger promotion lets requests wait for the end of the step
 			requests = se.requests
 		}
 		select {
@@ -364,13 +364,13 @@ func (se *Session) stepDown(ctx context.Context, ballot paxosgroup.Ballot, up *s
 // The caller holds mu.
 func (set *Set) decoding() bool { return slices.ContainsFunc(set.running, (*Shard).written) }
 
-// written reports whether that is one of this shard.
+// written reports whether replay has written a large transaction of this shard that the server still has to decode.
 func (s *Shard) written() bool {
 	return s.role.portion.slot != 0 && s.role.portion.slot <= s.role.applied
 }
 
-// readBack waits until the server has decoded it. It sends commits in their order, so no COMMIT
-// returns before that, and clients should wait while they hold no locks.
+// readBack waits until the server has decoded the large transactions that replay wrote. The server sends commits
+// in their order, so no COMMIT returns earlier, and clients should wait while they hold no locks.
 func (se *Session) readBack(ctx context.Context) error {
 	se.mu.Lock()
 	if se.set.decoding() {
@@ -408,8 +408,8 @@ func (se *Session) decoded(ctx context.Context, capture func(context.Context) er
 	return nil
 }
 
-// PredecodeWAL does so in a region that follows. A planned transfer there waits for it while the
-// old leader takes writes.
+// PredecodeWAL waits for the server to decode the large transactions that replay writes, in a region that follows.
+// A planned transfer to that region waits for the decoding while the old leader takes writes.
 func (se *Session) PredecodeWAL(ctx context.Context) error {
 	capture := func(ctx context.Context) error {
 		conn, err := se.server.Connect(ctx, purpose.Decoding)
@@ -446,7 +446,7 @@ type portion struct {
 	slot     paxosgroup.Slot // where it commits
 	begun    time.Time
 	done, of uint32 // fragments
-	bytes    uint64 // of all of them
+	bytes    uint64 // the size of all fragments
 }
 
 func (p *portion) String() string {
@@ -457,7 +457,7 @@ func (p *portion) String() string {
 	return text
 }
 
-// left estimates how long the rest takes; 0: not known.
+// left estimates how long the rest takes. It returns 0 if that is not known.
 func (p *portion) left(took time.Duration) time.Duration {
 	if p.done == 0 {
 		return 0
@@ -477,8 +477,8 @@ func (s *Shard) countFragments(slot paxosgroup.Slot, p entry.Payload, yield func
 	}
 }
 
-// awaited says what a region that was elected still has to apply; empty: it was not elected,
-// or has applied everything. The caller holds mu.
+// awaited says what a region that was elected still has to apply. It returns "" if the region was not elected, or
+// has applied everything. The caller holds mu.
 func (s *Shard) awaited(chosen paxosgroup.Slot) string {
 	switch {
 	case s.role.state != admin.StatePromoting:

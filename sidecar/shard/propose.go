@@ -28,7 +28,7 @@ func (set *Set) NoProposalsInFlight() bool {
 	})
 }
 
-// Bounds of the entries that are proposed together. The last one may exceed that in bytes.
+// These limits bound the entries that are proposed together. The last entry may exceed the limit in bytes.
 const (
 	gatheredMax      = 512
 	gatheredBytesMax = 4 << 20
@@ -38,10 +38,10 @@ const (
 // are proposed together, so that they share one message and one flush. Only capture
 // uses it.
 type gathered struct {
-	term     paxosgroup.Ballot // of all of them
+	term     paxosgroup.Ballot // the term of all entries
 	payloads [][]byte
-	bytes    int       // of all payloads
-	stamps   []*Stamps // of the commits among them
+	bytes    int       // the size of all payloads
+	stamps   []*Stamps // the stamps of the commits among the entries
 }
 
 func (g *gathered) clear() {
@@ -118,11 +118,11 @@ const (
 
 // sending is what the leader knows of its pieces in the present term. mu guards it.
 type sending struct {
-	attempts map[uint64]attempt // of the present stream, until the log has their end
-	unchosen int                // bytes
-	chosen   uint64             // pieces
-	window   []chosenPiece      // the newest ones, which followers need not have applied yet
-	due      paxosgroup.Slot    // of the last piece before these
+	attempts map[uint64]attempt // the attempts of the present stream, until the log has their end
+	unchosen int                // bytes of pieces that are proposed and not chosen
+	chosen   uint64             // the number of chosen pieces
+	window   []chosenPiece      // the newest pieces, which followers need not have applied yet
+	due      paxosgroup.Slot    // the slot of the last piece before window
 }
 
 // attempt is a transaction whose pieces this region has proposed.
@@ -161,15 +161,15 @@ func (se *sending) learn(slot paxosgroup.Slot, p *entry.Payload) {
 // PiecesChosen counts this region's pieces in the present term. The caller holds mu.
 func (s *Shard) PiecesChosen() uint64 { return s.view.sending.chosen }
 
-// ProposePiece proposes a piece, after all that was gathered, and returns the number of its entry; 0 if this
-// region may not, or not in the term of the earlier ones. Only capture calls it.
+// ProposePiece proposes a piece, after all that was gathered, and returns the number of its entry. It returns 0 if
+// this region may not propose, or not in the term of the earlier pieces. Only capture calls it.
 func (s *Shard) ProposePiece(ctx context.Context, p entry.Payload) (uint64, error) {
 	s.shedPieces()
 	s.mu.Lock()
 	term := s.role.proposing
 	may := !term.IsZero() && !s.account.Unproposed && s.TermOfPieces(p.Attempt) == term
 	if p.Fragment == 1 {
-		// The server may send a transaction again that the log has. One below the horizon can never get there.
+		// The server may send a transaction again that the log has. A transaction below the horizon can never get into the log.
 		may = !term.IsZero() && !s.account.Unproposed && p.Header.Xid >= s.Horizon() &&
 			!slices.Contains(s.account.Own.Xids(0, math.MaxUint64, p.Header.Xid), p.Header.Xid)
 	}
@@ -233,8 +233,8 @@ func (s *Shard) ConcludePieces(attempt uint64) paxosgroup.Ballot {
 	return a.term
 }
 
-// GiveUpOrphans gives up the attempts in this region's term that are of earlier streams, or were disowned. Nothing
-// else would end them before the term ends, and until then they keep the log from being truncated.
+// GiveUpOrphans gives up the attempts in this region's term that belong to earlier streams, or were disowned.
+// Nothing else would end them before the term ends, and until then they keep the log from being truncated.
 func (s *Shard) GiveUpOrphans(ctx context.Context) error {
 	s.mu.Lock()
 	term := s.role.proposing
@@ -268,15 +268,15 @@ func (v *logView) keptAfter(limit paxosgroup.Slot) paxosgroup.Slot {
 // Backlog says what a writer of pieces should wait for.
 type Backlog struct {
 	Leads    bool     // this region takes writes
-	Unchosen bool     // a majority's log
-	Replay   []string // the databases of these regions, of which not all are needed
+	Unchosen bool     // a majority's log is too far behind
+	Replay   []string // the regions whose replay is too far behind; not all of them are needed
 }
 
 // PieceMeter measures how far other regions are behind the pieces of the logs that this region leads. The zero
 // value is ready for use.
 type PieceMeter struct{ shards map[*Shard]*pacer }
 
-// Measure leaves out the same databases as LagMeter does: those that would gain nothing from slower writes.
+// Measure returns the backlog. Like LagMeter, it leaves out the databases that would gain nothing from slower writes.
 func (m *PieceMeter) Measure(set *Set, now time.Time) (b Backlog) {
 	if m.shards == nil {
 		m.shards = make(map[*Shard]*pacer)

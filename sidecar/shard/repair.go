@@ -106,8 +106,8 @@ const (
 	SourceWithin = 10 * time.Second
 )
 
-// AwaitRowsAt waits until this region's log reaches a slot at which another region has rows.
-// They must be newer than everything in this database.
+// AwaitRowsAt waits until this region's log reaches a slot at which another region has rows. These rows must be
+// newer than everything in this database.
 func (se *Session) AwaitRowsAt(ctx context.Context, slot paxosgroup.Slot) error {
 	se.mu.Lock()
 	lowest := max(se.view.term.slot, paxosgroup.Slot(se.replay.Progress()))

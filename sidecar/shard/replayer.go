@@ -23,9 +23,9 @@ import (
 	"quorate/sidecar/status/replaystop"
 )
 
-// RunReplay applies the entries of other regions in log order. It only counts entries
-// that need no applying: this incarnation's own, which the database has already, and
-// no-ops, void entries, openings, configurations and fragments, which write nothing.
+// RunReplay applies the entries of other regions in log order. Entries that need no applying are only counted:
+// this incarnation's own, which the database has already, and no-ops, void entries, openings, configurations and
+// fragments, which write nothing.
 func (se *Session) RunReplay(ctx context.Context) error {
 	r := replayer{session: se, shard: se.shard, mu: se.mu, cpus: se.set.cpus, pacer: pacing.New(se.set.pacing), runs: make(map[uint64]*runAhead)}
 	defer r.useAllCPUs(false)
@@ -62,13 +62,13 @@ type replayer struct {
 	cpus         CPUs
 	pacer        *pacing.Pacer
 	release      func()    // ends the use of all CPUs; nil without a backlog
-	ahead        chan part // brings what follows; nil without a backlog
+	ahead        chan part // delivers the next batch, which is read ahead; nil without a backlog
 	work         []replay.Transaction
-	incarnations []paxosgroup.Incarnation // of work
-	runs         map[uint64]*runAhead     // by their attempts
+	incarnations []paxosgroup.Incarnation // the incarnation of each transaction in work
+	runs         map[uint64]*runAhead     // by attempt
 }
 
-// batch waits for entries and applies those that can go together.
+// batch waits for entries and applies as many as fit into one batch.
 func (r *replayer) batch(ctx context.Context) error {
 	if err := r.mu.Await(ctx, func() bool { return r.shard.view.learned >= r.next }); err != nil {
 		return err
@@ -134,7 +134,7 @@ func (r *replayer) rest(ctx context.Context, wait time.Duration) error {
 	}
 	due, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	_ = r.mu.Await(due, func() bool { return r.shard.role.applied < max(r.shard.role.asked, r.shard.view.term.slot) }) // that it is due is no error
+	_ = r.mu.Await(due, func() bool { return r.shard.role.applied < max(r.shard.role.asked, r.shard.view.term.slot) }) // the timeout is no error
 	return ctx.Err()
 }
 
@@ -142,8 +142,8 @@ func (r *replayer) rest(ctx context.Context, wait time.Duration) error {
 type part struct {
 	from       paxosgroup.Slot
 	steps      []step
-	bytes      int // of payload
-	pieceBytes int // of that, in pieces of running transactions
+	bytes      int // the size of the payloads
+	pieceBytes int // the part of bytes that is in pieces of running transactions
 	err        error
 }
 
@@ -155,7 +155,7 @@ type step struct {
 	running bool                // a piece of another region's running transaction, or the end of such pieces
 }
 
-// read reads a batch, of what was learned.
+// read reads the next batch, up to the slot learned.
 func (r *replayer) read(from, learned paxosgroup.Slot, entries int) part {
 	p := part{from: from}
 	most := int(int64(r.shard.cfg.Replay.BatchBytesMax) * fullBatchesMax / max(fullBatchesMax, r.session.set.batches.Load()))
@@ -193,8 +193,8 @@ func (r *replayer) readAhead(from, learned paxosgroup.Slot) {
 	go func() { ahead <- r.read(from, learned, entries) }()
 }
 
-// takeAhead waits for what readAhead reads. Slots begin at 1, so without one it returns no
-// part of the log.
+// takeAhead waits for the batch that readAhead reads. If none is being read, it returns a part that begins at slot
+// 0, which no log has.
 func (r *replayer) takeAhead() (p part) {
 	if r.ahead != nil {
 		p = <-r.ahead
@@ -210,8 +210,7 @@ func (r *replayer) postponeCapture(until time.Time) {
 	r.shard.database.PostponeCapture(until)
 }
 
-// useAllCPUs is on for a whole backlog, because each change of their number stops the process for
-// a moment.
+// useAllCPUs is on for a whole backlog, because each change of the number of CPUs stops the process for a moment.
 func (r *replayer) useAllCPUs(on bool) {
 	switch {
 	case on && r.release == nil:
@@ -258,9 +257,8 @@ func (r *replayer) add(ctx context.Context, s step) error {
 	return nil
 }
 
-// awaitOther waits at the entries that continue what another log has ordered, until that is
-// applied as far as the entry says. The slot was effective before the entry was proposed,
-// so no two logs wait for each other.
+// awaitOther waits at the entries that continue what another log has ordered, until that log is applied as far as
+// the entry says. The slot was effective before the entry was proposed, so no two logs wait for each other.
 func (r *replayer) awaitOther(ctx context.Context, d paxosgroup.Delivered) error {
 	if d.Verdict != paxosgroup.Effective || d.Entry.Kind != paxosgroup.KindData || !entry.IsPlacement(d.Entry.Payload) {
 		return nil
@@ -281,7 +279,7 @@ func (r *replayer) awaitOther(ctx context.Context, d paxosgroup.Delivered) error
 	if err := r.flush(ctx); err != nil {
 		return err
 	}
-	r.reached(d.Slot - 1) // the other log may wait for that
+	r.reached(d.Slot - 1) // the other log may wait for this slot
 	return r.mu.Await(ctx, func() bool {
 		set := r.shard.set
 		return set.Directory().MayApply(r.shard, set.named(p.Placement.Shard), p.Placement)
@@ -498,9 +496,9 @@ func (se *Session) EmptyUnlogged(ctx context.Context) (shut bool, err error) {
 	return true, empty(0)
 }
 
-// openedElsewhere reports whether another region's entry in the log of a secondary shard begins
-// its writes after an unfold or a join. Replay then empties the unlogged tables, which have rows where main is
-// led. Earlier versions skipped such entries, so one may be read again after the writes came back.
+// openedElsewhere reports whether another region's entry in the log of a secondary shard begins its writes after
+// an unfold or a join. Replay then empties the unlogged tables, which have rows where main is led. Earlier
+// versions skipped such entries, so such an entry may be read again after the writes came back.
 func (se *Session) openedElsewhere(p *entry.Placement) bool {
 	se.mu.Lock()
 	defer se.mu.Unlock()

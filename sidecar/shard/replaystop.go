@@ -37,8 +37,9 @@ type Halt struct {
 	broken   paxosgroup.Slot  // where a session with the server has ended under replay
 
 	// An image brings its roles to the server before it is complete. An entry that lacks a role would find one of
-	// these, and keep its OID when the load is given up and the role is dropped. So it is not tried again meanwhile.
-	missingRole error // the last refusal, if it was for that reason
+	// these roles, and keep its OID when the load is given up and the role is dropped. So the entry is not retried
+	// meanwhile.
+	missingRole error // the last refusal, if a role was its reason
 	ImageRoles  bool  // a load may have brought roles since the stop, and they are not set back yet
 }
 
@@ -84,9 +85,8 @@ func sessionEnded(err error) bool {
 	return network || errors.Is(err, replay.ErrClosed) || errors.Is(err, pgconn.ErrConnClosed) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
-// interrupted reports whether replay has only lost its session at slot. That happens
-// whenever PostgreSQL is restarted, and says nothing of the entry, unless the next session
-// ends there too.
+// interrupted reports whether replay has only lost its session at slot. That happens whenever PostgreSQL is
+// restarted, and says nothing of the entry, unless the next session ends at that slot too.
 func (sts *Stops) interrupted(err error, slot paxosgroup.Slot) bool {
 	sts.shard.mu.Lock()
 	defer sts.shard.mu.Unlock()
@@ -174,7 +174,7 @@ func (sts *Stops) EndHalt(how, from string) {
 	sts.shard.set.stoppages.Save(now)
 }
 
-// StopKey is the shard's name in the list of stops; empty: main.
+// StopKey is the shard's name in the list of stops, which is empty for main.
 func (sts *Stops) StopKey() string {
 	if sts.shard.IsMain() {
 		return ""
@@ -196,7 +196,7 @@ func (sts *Stops) tellHalt(r *admin.RegionStatus) (problem string) {
 		}
 		leftOut := st.How == replaystop.EndedByLeaving
 		if leftOut && st.Incarnation != sts.shard.database.Incarnation() || st.Ended.IsZero() && (sts.halt.Stop == nil || sts.halt.Stop.Slot != st.Slot) {
-			continue // of an earlier database, or of an earlier run
+			continue // a stop of an earlier database, or of an earlier run
 		}
 		if leftOut || time.Since(st.Ended) < stoppageShown || st.Ended.IsZero() {
 			r.Unapplied = st.String()
@@ -236,13 +236,13 @@ func (set *Set) SetAid(aid string, loading bool) {
 // SetImageRoles records whether the server may have roles that an image has brought. The caller holds mu.
 func (sts *Stops) SetImageRoles(present bool) { sts.halt.ImageRoles = present }
 
-// StopForImageRoles has replay refuse its next entry for as long as the server may have such roles. The caller holds mu.
+// StopForImageRoles has replay refuse its next entry for as long as the server may have roles that an image has brought. The caller holds mu.
 func (sts *Stops) StopForImageRoles() { sts.halt.missingRole = errImageRoles }
 
 var errGoesOn = errors.New("replay is not stopped in this region: see paxosctl status")
 
-// StoppedAt returns the shard whose replay has stopped at a slot; 0: anywhere. If there is
-// none, it returns one that may have stopped elsewhere.
+// StoppedAt returns the shard whose replay has stopped at a slot, or at any slot if slot is 0. If there is none,
+// it returns a shard that has stopped elsewhere, or else main.
 func (set *Set) StoppedAt(slot paxosgroup.Slot) *Shard {
 	set.mu.Lock()
 	defer set.mu.Unlock()

@@ -19,10 +19,10 @@ import (
 	"quorate/tick"
 )
 
-// Everything that keeps a shard's log from being truncated is in one list, which heldBy returns.
-// Truncation goes by it, holds yield by it, and operators see it.
+// Everything that keeps a shard's log from being truncated is in one list, which heldBy returns. The list decides
+// where the log is truncated and which holds yield, and operators see it.
 
-// standing is what a region has beside its log.
+// standing says whether a region has a database beside its log.
 type standing int
 
 const (
@@ -125,8 +125,8 @@ func (set *Set) Overgrown() uint32 {
 	return 0
 }
 
-// NoteWriter records the session whose transaction may hold the logs back: an overgrown one, or else the oldest
-// that has written. It is nil if there is none, or if it does not matter.
+// NoteWriter records the session whose transaction may hold the logs back: an overgrown transaction, or else the
+// oldest one that has written. w is nil if there is none, or if it does not matter.
 func (set *Set) NoteWriter(w *pgserver.Writer) { set.writer.Store(w) }
 
 // LongHold is how old a hold must be before HEALTH names it, and a transaction before it is ended.
@@ -205,7 +205,7 @@ func (set *Set) keepBudget(ctx context.Context, member *cluster.Member) error {
 	return nil
 }
 
-// standing returns what the region has beside its logs.
+// standing returns whether the region has a database beside its logs, and whether its position is known.
 func (set *Set) standing(member *cluster.Member) standing {
 	switch id, _ := member.Current(); {
 	case !set.cfg.Own().HasDatabase() || id.Replace == Outgrown:
@@ -353,7 +353,7 @@ type endedTransaction struct {
 	at   time.Time
 }
 
-// Doomed returns the session whose transaction is to be ended now, or nil. It returns each once.
+// Doomed returns the session whose transaction is to be ended now, or nil. It returns each session once.
 func (set *Set) Doomed() *pgserver.Writer { return set.doomed.Swap(nil) }
 
 // NoteEnded records that the transaction of a session was ended, and why.

@@ -39,8 +39,8 @@ const suspenseLook = 200 * time.Millisecond
 // ErrDivergent ends RunRoles: the database must be repaired or replaced.
 var ErrDivergent = errors.New("the database does not match the log")
 
-// RunRoles moves the database between its roles in this shard, once COMMIT is known to wait. No other
-// goroutine runs SQL that does.
+// RunRoles moves the database between its roles in this shard, once COMMIT is known to wait. No other goroutine
+// runs SQL that changes the role.
 func (se *Session) RunRoles(ctx context.Context) error {
 	if err := se.mu.Await(ctx, func() bool { return se.database.Synchronous() }); err != nil {
 		return nil
@@ -151,14 +151,14 @@ func (se *Session) learnChosen(ctx context.Context) error {
 	return nil
 }
 
-// stance is what wakes RunRoles when it changes, beside the status of the group.
+// stance holds the state whose change wakes RunRoles, beside the status of the group.
 type stance struct {
-	inputs  role.Inputs // without those from the group
+	inputs  role.Inputs // without the inputs from the group
 	state   State
-	decided paxosgroup.Slot // or the last join
+	decided paxosgroup.Slot // the slot of the last placement or join
 }
 
-// stance returns the present one. The caller holds mu.
+// stance returns the present stance. The caller holds mu.
 func (se *Session) stance() stance {
 	s, db := se.shard, se.database
 	return stance{state: s.role.state, decided: max(s.placed.Decided, s.placed.Joins.Last()), inputs: role.Inputs{
@@ -388,7 +388,7 @@ func (se *Session) resumeLeading(ctx context.Context, ballot paxosgroup.Ballot) 
 	if !clean {
 		return nil // RunRoles finds out why
 	}
-	// A crash has emptied what transactions take their ids from.
+	// A crash has erased the published slot, which quorate.transaction_id names.
 	err = se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		return catalog.PublishApplied(ctx, conn, se.shard.name, uint64(opened))
 	})
@@ -420,9 +420,8 @@ func (se *Session) capturedTo(ctx context.Context, end entry.LSN) error {
 	return nil
 }
 
-// whileLeading runs a step that requires leadership in the given ballot, and reports
-// whether it finished. If it fails at a limit, or another region could take writes earlier,
-// this region gives up its leadership.
+// whileLeading runs a step that requires leadership in the given ballot, and reports whether it finished. If the
+// step times out, or another region could take writes earlier, this region gives up its leadership.
 func (se *Session) whileLeading(ctx context.Context, ballot paxosgroup.Ballot, step func(context.Context) error) (done bool, err error) {
 	if se.set.Profiles().StaleIndexes() { // a leader keeps its ballot through a quick restart of its server
 		se.stepDown(ctx, ballot, &succession.Withdrawal{Cause: succession.Failure, Why: admin.UnfitIndexes})
@@ -500,18 +499,18 @@ func (se *Session) reveal(ctx context.Context) (known bool, err error) {
 	return known && err == nil, err
 }
 
-// withdrawalLook is how often a former leader that hears of no leader looks whether it should turn drivers away.
+// withdrawalLook is how often a former leader that hears of no leader checks whether it should turn drivers away.
 const withdrawalLook = 500 * time.Millisecond
 
 // withdrawal makes a former leader read-only by default, so that drivers with a list of hosts pass it over. Settling
-// does that too, but a region that was removed or replaced never learns the term for which it would settle.
-// The zero value is that of a region which has just begun to wait.
+// does that too, but a region that was removed or replaced never learns the term for which it would settle. The zero
+// value stands for a region which has just begun to wait.
 type withdrawal struct {
 	since time.Time // when the region was first seen without a leader
 	done  bool
 }
 
-// step looks once, while the region waits and knows no leader. again says when to look next; nil: there is no need.
+// step checks once, while the region waits and knows no leader. again says when to check next, and is nil if there is no need.
 func (w *withdrawal) step(ctx context.Context, se *Session, in role.Inputs) (again <-chan time.Time, err error) {
 	if w.done || !in.Lineage || !in.MayOpen || se.shard.others == nil {
 		return nil, nil

@@ -16,22 +16,22 @@ import (
 // saves time: whatever goes wrong, the transaction is applied at its commit, as any other.
 
 const (
-	// aheadFromPiece is the piece at which that begins. A smaller transaction is not worth a session, unless
-	// it has begun a long command.
+	// aheadFromPiece is the piece at which replay begins to run ahead. A smaller transaction is not worth a session,
+	// unless it has begun a long command.
 	aheadFromPiece = 8
-	// aheadBeginsMax is how often it begins for one transaction, except after rollbacks that widen runAhead.margin.
+	// aheadBeginsMax is how often replay begins to run ahead for one transaction, except after rollbacks that widen runAhead.margin.
 	aheadBeginsMax = 3
 )
 
 // runAhead is what replay knows of a transaction whose pieces it has read from the first one on.
 type runAhead struct {
-	pieces  []aheadPiece // what counts of them
-	bytes   uint64       // of these
+	pieces  []aheadPiece // the pieces that were not rolled back
+	bytes   uint64       // the size of pieces
 	running *replay.Running
 	begins  int
 
 	given      int    // how many of the pieces running has got
-	givenBytes uint64 // of these
+	givenBytes uint64 // the size of the given pieces
 	// margin is how many bytes running stays behind, so that the next batch that fails takes back nothing of its work.
 	// A rollback that is deeper doubles the margin, so that happens only a few times.
 	margin uint64
@@ -107,7 +107,7 @@ func (r *replayer) takePiece(ctx context.Context, d paxosgroup.Delivered, p *ent
 		if err := r.mu.Await(ctx, func() bool { return r.shard.role.settled && !r.shard.stops.halt.replaced }); err != nil {
 			return err
 		}
-		// An image pauses replay and may wait for all transactions to end, so none begins meanwhile.
+		// An image pauses replay and may wait for all transactions to end, so no transaction begins meanwhile.
 		if err := r.shard.LockApplying(ctx); err != nil {
 			return err
 		}
@@ -132,7 +132,7 @@ func (r *replayer) takePiece(ctx context.Context, d paxosgroup.Delivered, p *ent
 	return ctx.Err()
 }
 
-// due returns the pieces that running is to get next. Those before a guess do not wait for the margin.
+// due returns the pieces that running is to get next. The pieces before a guess do not wait for the margin.
 func (run *runAhead) due(guess bool) []aheadPiece {
 	next, end := run.pieces[run.given:], run.givenBytes
 	for i, piece := range next {
@@ -151,7 +151,7 @@ func (run *runAhead) rollBack(offset uint64) {
 			run.begins--
 		}
 	}
-	// The next such batch may end a piece later.
+	// The next batch that is rolled back may end a piece later.
 	run.margin = max(run.margin, 2*(run.bytes-offset)+uint64(run.pieces[0].Bytes))
 	for run.bytes > offset {
 		last := &run.pieces[len(run.pieces)-1]
@@ -169,7 +169,7 @@ func (r *replayer) mayChangeSchemaAhead() bool {
 	return r.shard.set.schemaHolds == 0
 }
 
-// bodyAt reads the body of a piece or a fragment when its turn has come, and at most some bytes of it.
+// bodyAt returns a function that reads the body of a piece or a fragment, cut to bytesMax, when its turn has come.
 func (r *replayer) bodyAt(slot paxosgroup.Slot, bytesMax uint32) replay.Body {
 	log := r.shard.group
 	return func() ([]byte, error) {
@@ -188,7 +188,7 @@ func (r *replayer) bodyAt(slot paxosgroup.Slot, bytesMax uint32) replay.Body {
 
 var errOtherPieces = errors.New("it has committed with other pieces")
 
-// handOver gives a commit the session that has applied its pieces, if these are exactly its first fragments.
+// handOver gives a commit the session that has applied its pieces, if these pieces are exactly its first fragments.
 func (r *replayer) handOver(s *step) {
 	run := r.runs[s.tx.Payload.Attempt]
 	delete(r.runs, s.tx.Payload.Attempt)

@@ -38,8 +38,8 @@ func ProposeMarks(ctx context.Context, db entry.Database, led []Tenure, marks ma
 	return nil
 }
 
-// KeepDatabases forgets the sequences of all other databases. Those of a new one are sampled before the next
-// confirmation. The caller holds mu.
+// KeepDatabases forgets the sequences of all other databases. The sequences of a new database are sampled before
+// the next confirmation. The caller holds mu.
 func (set *Set) KeepDatabases(kept []entry.Database) {
 	set.ledger.KeepDatabases(kept)
 	maps.DeleteFunc(set.marks, func(db entry.Database, _ *placement.Marks) bool { return !slices.Contains(kept, db) })
@@ -57,7 +57,7 @@ func (set *Set) KeepDatabases(kept []entry.Database) {
 // ForgetMarks begins a new incarnation. The caller holds mu.
 func (set *Set) ForgetMarks() { clear(set.marks) }
 
-// needSamples has no position confirmed before the sequences of this shard's databases were sampled. The caller holds mu.
+// needSamples keeps every position from being confirmed until the sequences of this shard's databases were sampled. The caller holds mu.
 func (se *Session) needSamples() {
 	for _, db := range se.databases.IDs() {
 		se.set.ledger.NoteDraw(db)
@@ -137,7 +137,7 @@ func (se *Session) releaseSequences(ctx context.Context, x *Shard, term paxosgro
 	return nil
 }
 
-// markUnlogged has all sequences read and marked if some schemas have unlogged ones, whose moves the WAL does not show.
+// markUnlogged has all sequences read and marked if some schemas have unlogged sequences, whose moves the WAL does not show.
 func (se *Session) markUnlogged(ctx context.Context, schemas []string) error {
 	var some bool
 	err := se.Control(ctx, func(ctx context.Context, conn *pgx.Conn) (err error) {
@@ -155,13 +155,13 @@ func (se *Session) markUnlogged(ctx context.Context, schemas []string) error {
 	return se.set.AwaitMarks(ctx, []entry.Database{entry.FirstDatabase}, never)
 }
 
-// statementsWithin is how long a transfer waits for statements that began while the server was
-// writable. One that draws later is caught by its COMMIT, as on a follower.
+// statementsWithin is how long a transfer waits for statements that began while the server was writable. A
+// statement that draws values later is caught by its COMMIT, as on a follower.
 const statementsWithin = 50 * time.Millisecond
 
-// dropMargins lowers the marks of this log's sequences before a planned transfer, so that the next
-// leader skips few values. The transfer is safe whether or not they are chosen, so it does not wait
-// for them beyond until.
+// dropMargins lowers the marks of this log's sequences before a planned transfer, so that the next leader skips
+// few values. The transfer is safe whether or not the new marks are chosen, so it does not wait for them beyond
+// until.
 func (se *Session) dropMargins(ctx context.Context, until time.Time) error {
 	se.mu.Lock()
 	some := se.set.ledger.Coverage(entry.FirstDatabase).Needed || len(se.databases.Further()) > 0
@@ -259,10 +259,10 @@ func (set *Set) RecoveryGap(shard string) paxosgroup.Slot {
 	return end
 }
 
-// FormerClusterIDs returns those that the cluster had before recoveries.
+// FormerClusterIDs returns the ids that the cluster had before recoveries.
 func (s *Shard) FormerClusterIDs() []string { return s.set.recovered.FormerIDs() }
 
-// ContinuedClusterIDs returns those of them whose whole log the cluster still has, because only adoptions have followed.
+// ContinuedClusterIDs returns the former ids whose whole log the cluster still has, because only adoptions have followed.
 func (s *Shard) ContinuedClusterIDs() []string { return s.set.recovered.ContinuedIDs() }
 
 // mustSkip reports whether a lost region may have handed out values of the sequences that this
@@ -306,8 +306,8 @@ func (se *Session) skipLostValues(ctx context.Context, ballot paxosgroup.Ballot,
 	return nil
 }
 
-// skipLostValuesOf does the same for a shard that is being folded, and whose log was closed before
-// the recovery. Main's marks cover its sequences from the fold on.
+// skipLostValuesOf is skipLostValues for a shard that is being folded, and whose log was closed before the
+// recovery. Main's marks cover its sequences from the fold on.
 func (se *Session) skipLostValuesOf(ctx context.Context, x *Shard, in sequence.Schemas) error {
 	se.mu.Lock()
 	due := x.mustSkip()

@@ -29,8 +29,8 @@ import (
 // other regions.
 type Session struct {
 	shard    *Shard
-	role     *roleState // the shard's
-	view     *logView   // the shard's
+	role     *roleState // the shard's role
+	view     *logView   // the shard's view
 	group    *runner.Group
 	set      *Set
 	database Database
@@ -43,14 +43,14 @@ type Session struct {
 	member   *cluster.Member
 	done     <-chan struct{}
 	ctl      *pgx.Conn // main's control connection; see Control
-	controls *Controls // those of secondary shards
+	controls *Controls // the control connections of secondary shards
 
-	mayHaveClosed bool // of main: schemas may be closed for a join that has failed; only RunRoles uses it
+	mayHaveClosed bool // in main: schemas may be closed for a join that has failed; only RunRoles uses it
 
 	uncertain error            // a step of a secondary shard may or may not have had an effect; only RunRoles uses it
-	replay    *replay.Session  // of the first database
-	databases *database.Set    // nil beside main
-	replays   *database.Replay // of all
+	replay    *replay.Session  // the replay of the first database
+	databases *database.Set    // nil in a secondary shard
+	replays   *database.Replay // the replay of all databases
 	requests  chan request     // run by RunRoles
 	repairs   chan request     // requests to repair rows, run by RunReplay while it is stopped
 }
@@ -166,7 +166,7 @@ func (se *Session) started(opened opening, repaired entry.LSN, open bool) {
 	if !opened.term.IsZero() {
 		se.needSamples()
 	}
-	if len(se.databases.Records()) > 0 { // a crash may have cost these what was applied after the first database's progress
+	if len(se.databases.Records()) > 0 { // the further databases may have lost in a crash what was applied after the first database's progress
 		se.role.applied = 0
 	}
 	se.shard.standAt(paxosgroup.Slot(se.replay.Progress()))
@@ -204,8 +204,7 @@ func (se *Session) Restored(redelivered entry.LSN) string {
 // Attach makes the session the one that serves requests to its shard. The caller holds mu.
 func (se *Session) Attach() { se.shard.session = se }
 
-// Detach ends the session's part in its shard, and reports whether that took writes. The caller
-// holds mu.
+// Detach ends the session's part in its shard, and reports whether the shard took writes. The caller holds mu.
 func (se *Session) Detach() (led bool) {
 	led = se.shard.Writable()
 	se.shard.disconnected()
@@ -291,8 +290,8 @@ const (
 	controlWithin = 15 * time.Second
 )
 
-// Controls are these connections. All are opened while shards join, because later the
-// database may be closed to new ones.
+// Controls is the pool of the secondary shards' control connections. All are opened while shards join, because
+// later the database may be closed to new connections.
 type Controls struct {
 	free chan *pgx.Conn
 	over <-chan struct{}
@@ -406,7 +405,7 @@ func (c *Controls) borrow(ctx context.Context, step func(context.Context, *pgx.C
 	return step(bounded, conn)
 }
 
-// setUpControl keeps plans. To plan a step takes longer than to run it, and hundreds of shards may take the same one at once.
+// setUpControl makes the connection cache its plans. To plan a step takes longer than to run it, and hundreds of shards may take the same step at once.
 var setUpControl = pgserver.Executing("SET plan_cache_mode = force_generic_plan")
 
 // connect is add for a connection to a server.

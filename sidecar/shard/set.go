@@ -48,7 +48,7 @@ type Set struct {
 	profiles   Profiles       // see Profiles
 	cpus       CPUs
 	pacing     pacing.Rules
-	batches    atomic.Int64 // that replay is applying, in all shards
+	batches    atomic.Int64 // the batches that replay is applying, in all shards
 	tracer     *tracing.Tracer
 	metrics    replayMetrics
 	consumers  []shardlog.Consumer
@@ -64,14 +64,14 @@ type Set struct {
 
 	main      *Shard
 	known     []*Shard                 // all, main first
-	running   []*Shard                 // those that take part in their group: the first of known
-	forEngine atomic.Pointer[[]*Shard] // the same, for the engine, which may not wait for mu
-	placings  uint64                   // steps of placements learned,
-	saved     uint64                   // and saved in the identity
+	running   []*Shard                 // the shards that take part in their group: a prefix of known
+	forEngine atomic.Pointer[[]*Shard] // a copy of running, for the engine, which may not wait for mu
+	placings  uint64                   // how many steps of placements were learned
+	saved     uint64                   // how many of these steps are saved in the identity
 	rerouted  chan struct{}            // see nextRoute; nil if nothing waits for it
 
 	marks map[entry.Database]*placement.Marks
-	keys  placement.Keys // of the present stream
+	keys  placement.Keys // the new foreign keys in the present stream
 	risk  risk
 
 	judge      verdict.Judge
@@ -88,7 +88,7 @@ type Set struct {
 	schemaHolds int // see HoldSchemaChanges
 
 	published string       // the leaders of all shards that the SQL views name
-	replayed  replay.Stats // of the sessions that have ended
+	replayed  replay.Stats // the totals of the sessions that have ended
 
 	waits waits
 
@@ -102,7 +102,7 @@ type Set struct {
 
 // Config is what the shards need.
 type Config struct {
-	Region    *config.Config // of this region
+	Region    *config.Config // this region's configuration
 	ClusterID uint64
 	Recovered *cluster.Recovered
 	Others    *cluster.Regions
@@ -110,15 +110,15 @@ type Config struct {
 	IDs       TransactionIDs // nil in a witness
 	Profiles  Profiles       // nil: nothing is known of the servers
 	CPUs      CPUs
-	Pacing    pacing.Rules // of replay
+	Pacing    pacing.Rules // the pacing of replay
 	Registry  prometheus.Registerer
 	Tracer    *tracing.Tracer // nil: no tracing
 	Logger    *slog.Logger
 
-	Name   string // of main
+	Name   string // main's name
 	Group  paxosgroup.GroupID
 	Disk   Disk
-	Shards []cluster.ShardRecord // the secondary ones that are known from the start
+	Shards []cluster.ShardRecord // the secondary shards that are known from the start
 	Start  Starter
 }
 
@@ -214,8 +214,8 @@ func (set *Set) AllRunning() bool { return len(set.running) == len(set.known) }
 // Knows reports whether there is a shard of that name. The caller holds mu.
 func (set *Set) Knows(name string) bool { return set.named(name) != nil }
 
-// Adopt adds shards that main's log did not tell of, and brings known ones up to date. This region
-// must lead none of the latter.
+// Adopt adds shards that main's log did not tell of, and brings known shards up to date. This region must lead
+// none of the known shards among them.
 func (set *Set) Adopt(records ...cluster.ShardRecord) {
 	set.mu.Update(func() {
 		for _, record := range records {
@@ -268,7 +268,7 @@ func (set *Set) nextRoute() <-chan struct{} {
 	return set.rerouted
 }
 
-// reroute closes that channel. The caller holds mu.
+// reroute closes the channel of nextRoute. The caller holds mu.
 func (set *Set) reroute() {
 	if set.rerouted != nil {
 		close(set.rerouted)
@@ -276,9 +276,9 @@ func (set *Set) reroute() {
 	}
 }
 
-// Main orders the commits of all schemas that belong to no other shard, and says in its
-// log where those of the others are ordered: see entry.Placement. A folded shard has its
-// commits in main's log, and its own log rests.
+// Main orders the commits of all schemas that belong to no other shard, and says in its log where the commits of
+// the other shards are ordered: see entry.Placement. A folded shard has its commits in main's log, and its own log
+// rests.
 
 // IsMain reports whether the shard is main.
 func (s *Shard) IsMain() bool { return s == s.set.main }
@@ -305,7 +305,7 @@ func (set *Set) Find(name string) (*Shard, error) {
 	return nil, fmt.Errorf("no shard %q: paxosctl shard list names them", name)
 }
 
-// OneLog is a capture.Config's OneLog.
+// OneLog implements capture.Config.OneLog.
 func (set *Set) OneLog(schema, other string) bool {
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -340,8 +340,8 @@ func (set *Set) include(record cluster.ShardRecord) *Shard {
 	return s
 }
 
-// assemble has every shard take part in its group: those that are known from the start,
-// and those that are made later. It also saves what was learned of them.
+// assemble has every shard take part in its group: the shards that are known from the start, and the ones that are
+// made later. It also saves what was learned of them.
 func (set *Set) assemble(ctx context.Context, member *cluster.Member) error {
 	for {
 		var records []cluster.ShardRecord
@@ -427,7 +427,7 @@ func (set *Set) ForEach(ctx context.Context, g *errgroup.Group, f func(context.C
 	})
 }
 
-// Terms returns those in which this region leads.
+// Terms returns this region's term in each shard that it leads.
 func (set *Set) Terms() map[*Shard]paxosgroup.Ballot {
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -470,7 +470,7 @@ func (set *Set) AllUnlocked() []*Shard { return *set.forEngine.Load() }
 // Directory decides for the shards of this region where commits and marks belong.
 type Directory = placement.Directory[*Shard]
 
-// Directory returns it for the present shards. The caller holds mu for as long as it uses the result.
+// Directory returns the directory of the present shards. The caller holds mu for as long as it uses the result.
 func (set *Set) Directory() Directory { return set.DirectoryOf(entry.FirstDatabase) }
 
 // DirectoryOf is Directory for any database. Only the first has shards beside main.

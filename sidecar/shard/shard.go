@@ -35,7 +35,7 @@ type Shard struct {
 	name    string
 	groupID paxosgroup.GroupID
 	group   *runner.Group
-	others  *cluster.Regions // as they are in this shard
+	others  *cluster.Regions // the other regions, as members of this shard
 	contact *contact.Log
 
 	space     Space
@@ -43,13 +43,13 @@ type Shard struct {
 	commits   Commits
 	stops     Stops
 
-	placed   cluster.ShardRecord // of a secondary shard: where its commits are ordered
-	recorded paxosgroup.Slot     // the decision about that which the database has recorded
+	placed   cluster.ShardRecord // where the commits of a secondary shard are ordered
+	recorded paxosgroup.Slot     // the last placement that the database has recorded
 	joins    joinState
 
-	joinInDoubt paxosgroup.Ballot // of main: the last term in which a join was proposed with an unknown outcome
+	joinInDoubt paxosgroup.Ballot // in main: the last term in which a join was proposed with an unknown outcome
 
-	incarnation paxosgroup.Incarnation // that view, role and account describe
+	incarnation paxosgroup.Incarnation // the database that view, role and account describe
 	view        logView
 	role        roleState
 	account     ledger.Account
@@ -57,8 +57,8 @@ type Shard struct {
 	truncating sync.Mutex // held during a truncation of the log; take it before mu
 	admission  admission
 	gathered   gathered          // what capture has received and has yet to propose
-	session    *Session          // with PostgreSQL, if connected
-	ledIn      paxosgroup.Ballot // in which this region last took writes; only RunRoles uses it
+	session    *Session          // the session with PostgreSQL; nil if it is not connected
+	ledIn      paxosgroup.Ballot // the term in which this region last took writes; only RunRoles uses it
 	applying   chan struct{}     // holds a token while a batch is applied, or while replay must pause between two
 }
 
@@ -93,16 +93,16 @@ func (s *Shard) Peers() *cluster.Regions { return s.others }
 // Logger returns a logger whose messages name the shard.
 func (s *Shard) Logger() *slog.Logger { return s.log }
 
-// Space returns what bounds the size of the shard's log.
+// Space returns the account of the disk space of the shard's log.
 func (s *Shard) Space() *Space { return &s.space }
 
-// Transfers returns what moves the shard's leadership to another region.
+// Transfers returns the part of the shard that moves its leadership to another region.
 func (s *Shard) Transfers() *Transfers { return &s.transfers }
 
-// Commits returns what describes and traces the shard's commits.
+// Commits returns the part of the shard that describes and traces its commits.
 func (s *Shard) Commits() *Commits { return &s.commits }
 
-// Stops returns what deals with entries that the database refuses.
+// Stops returns the part of the shard that deals with entries that the database refuses.
 func (s *Shard) Stops() *Stops { return &s.stops }
 
 // Join gives the shard its consensus group. The replica cannot be elected before its
@@ -115,8 +115,8 @@ func (s *Shard) Join(group *runner.Group) {
 	group.SetUnsettled(true)
 }
 
-// Database is the region's database as its shards see it. The caller of each method holds the
-// monitor, except of DatabaseName, and of Incarnation, which does not change while a shard learns or has a session.
+// Database is the region's database as its shards see it. The caller holds the monitor for every method except
+// DatabaseName and Incarnation. The incarnation does not change while a shard learns or has a session.
 type Database interface {
 	Incarnation() paxosgroup.Incarnation
 	// DatabaseName returns what one of the replicated databases is called; empty: this region does not know it.
@@ -146,7 +146,7 @@ type Connection interface {
 	// it again, unless it waits for another shard.
 	BlockClients(context.Context, *Shard) error
 	AdmitClients(context.Context, *Shard) error
-	// RenewControl returns main's control session, which is a new one if the server has ended the last.
+	// RenewControl returns main's control session, which is a new one if the server has ended the previous one.
 	RenewControl(context.Context) (*pgx.Conn, error)
 	// SetReadOnlyDefault sets whether clients' transactions are read-only by default.
 	SetReadOnlyDefault(ctx context.Context, se *Session, on bool) error
@@ -169,10 +169,9 @@ type Connection interface {
 
 // Clients are the sessions that go where the leader is.
 type Clients interface {
-	// Hold has those of a shard wait between two transactions, because a region, which may
-	// be this one, is about to take over its writes. It returns when most of them do, and
-	// since when the first does; zero if there are none. release says whether this region
-	// takes their writes afterwards.
+	// Hold has the clients of a shard wait between two transactions, because a region, which may be this one, is
+	// about to take over its writes. It returns when most of them wait. since is when the first one began to wait, or
+	// zero if there are none. release says whether this region takes their writes afterwards.
 	Hold(ctx context.Context, shard, to string) (since time.Time, release func(stays bool))
 	// HoldSchemas is Hold for the sessions whose schema is about to join a shard.
 	HoldSchemas(ctx context.Context, shard string, schemas []string, to string) (release func(stays bool))
@@ -192,7 +191,7 @@ type Clients interface {
 
 // CPUs is the process's share of the machine: see package cputuning.
 type CPUs interface {
-	// Busy returns the load of the last seconds, from 0 (some were always idle) to 1.
+	// Busy returns the load of the last seconds, from 0 (some CPUs were always idle) to 1.
 	Busy() float64
 	// UseAll has the process use all CPUs until release is called.
 	UseAll() (release func())
@@ -200,7 +199,7 @@ type CPUs interface {
 	ShareWith(sessions int)
 }
 
-// Ledger is the region's. The note of a position is nil unless it is a commit.
+// Ledger is the region's ledger of commits. The note of a position is nil unless it is a commit.
 type Ledger = ledger.Ledger[*Stamps]
 
 // Position is a position of the region's ledger.

@@ -19,8 +19,8 @@ import (
 const (
 	// roomKnownFor is how long the room of a log that does not grow counts as known.
 	roomKnownFor = 30 * time.Second
-	// stuckFor is how long the log's disk must have been full, without any progress of a database that
-	// is connected, before that is given up. As long as it goes on, it frees the disk by itself.
+	// stuckFor is how long the log's disk must have been full, without any progress of a database that is connected,
+	// before that database is given up. A database that makes progress frees the disk by itself.
 	stuckFor = 20 * time.Second
 )
 
@@ -78,7 +78,7 @@ func (sp *Space) budget(size int64) shardlog.Budget {
 // BudgetBytes returns the size above which the holds of other regions and of consumers yield.
 func (sp *Space) BudgetBytes() int64 { return sp.budget(sp.disk.Bytes()).Bytes }
 
-// limitsAt returns the sizes above which a log of some size is truncated. That of a dropped shard is kept only while it is needed.
+// limitsAt returns the sizes above which a log of some size is truncated. The log of a dropped shard is kept only while it is needed.
 func (sp *Space) limitsAt(size int64, dropped bool) config.Log {
 	limits := sp.cfg.Log
 	if dropped {
@@ -108,7 +108,7 @@ func (sp *Space) ownRoom() int64 {
 	return shardlog.RoomOf(int64(sp.cfg.Log.SegmentBytes), int64(sp.cfg.Consensus.WindowBytesMax), int64(sp.cfg.Log.MaxBytes), sp.disk.Bytes(), free, disk)
 }
 
-// renewRoom measures the room again if the log has grown, or the last figure is old. It reports whether it has.
+// renewRoom measures the room again if the log has grown, or the last figure is old. It reports whether it has measured.
 func (sp *Space) renewRoom(chosen paxosgroup.Slot, now time.Time) bool {
 	if chosen == sp.room.measuredIn && now.Sub(sp.room.measuredAt) < roomKnownFor {
 		return false
@@ -118,7 +118,7 @@ func (sp *Space) renewRoom(chosen paxosgroup.Slot, now time.Time) bool {
 	return true
 }
 
-// bytesAfter returns the least that the entries after a slot take. Their first file and their last may hold next to nothing of them.
+// bytesAfter returns a lower bound of the size of the entries after a slot. Their first file and their last may hold next to nothing of them.
 func (sp *Space) bytesAfter(slot paxosgroup.Slot) int64 {
 	return sp.disk.Kept(slot) - 2*int64(sp.cfg.Log.SegmentBytes)
 }
@@ -127,7 +127,7 @@ func (sp *Space) bytesAfter(slot paxosgroup.Slot) int64 {
 type Retention struct {
 	Bytes  int64
 	Budget shardlog.Budget
-	Holds  shardlog.List // those that keep it from being truncated to log.keep_bytes, the largest first
+	Holds  shardlog.List // the holds that keep the log from being truncated to log.keep_bytes, the largest first
 }
 
 // retention is what the last check of the budget has found. Its lock is a leaf.
@@ -207,7 +207,7 @@ type stall struct {
 type replayState struct {
 	at        reach
 	started   time.Time // when the sidecar started
-	connected bool      // to PostgreSQL
+	connected bool      // PostgreSQL is connected
 	stopped   bool      // PostgreSQL refuses an entry
 }
 
@@ -238,7 +238,7 @@ func (sp *Space) stuck(db replayState, now time.Time) bool {
 const (
 	// countsWhileSilent is how long the room of a region counts after it has missed an answer.
 	countsWhileSilent = 5 * time.Second
-	// A transaction is blamed for a lack of room if its own bytes are more than one of so many parts of the room.
+	// A transaction is blamed for a lack of room if its own bytes are more than the room divided by blamedParts.
 	// Otherwise most of the log is kept for others.
 	blamedParts = 2
 )
@@ -272,19 +272,20 @@ func (e *OversizedError) Predicate() string {
 		" for which a quorum of the regions has room: write it in smaller batches, or give the logs larger disks"
 }
 
-// Oversized has the last running transaction that is to be ended.
+// Oversized returns the channel that delivers a running transaction which is to be ended.
 func (set *Set) Oversized() <-chan *OversizedError { return set.oversized }
 
-// checkRoom renews what the other regions are told. Other commits make the log of an idle transaction grow, so it
-// also looks at the pieces.
+// checkRoom measures the room that is reported to the other regions. Other commits make the log of an idle
+// transaction grow, so it also looks at the pieces.
 func (s *Shard) checkRoom(now time.Time) {
 	if chosen, _ := s.group.Chosen(); s.space.renewRoom(chosen, now) {
 		s.shedPieces()
 	}
 }
 
-// quorumRoom returns the room that enough of the voters have which answer, both to choose an entry and to elect a leader.
-// If they are too few, the last answers of the others count too: a region may store entries although it answers late.
+// quorumRoom returns the room that a quorum of the answering voters has, both for choosing an entry and for electing a
+// leader. If too few voters answer, the last answers of the others count too: a region may store entries although it
+// answers late.
 func (s *Shard) quorumRoom() int64 {
 	members := s.group.Status().Membership
 	rooms := []int64{s.space.ownRoom()}
@@ -316,7 +317,8 @@ func (s *Shard) lacksRoom(after paxosgroup.Slot, further int) (room int64, lacks
 }
 
 // shedPieces disowns the pieces of all running transactions if the log that they keep lacks room. GiveUpOrphans
-// then frees the logs, and such a transaction is sent at its commit. The largest is ended if it is to blame.
+// then frees the logs, and such a transaction is sent at its commit. The largest transaction is ended if it is to
+// blame.
 func (s *Shard) shedPieces() {
 	s.mu.Lock()
 	// A truncation does not divide a transaction that has committed after the first of these pieces either.
@@ -345,8 +347,9 @@ func (s *Shard) shedPieces() {
 	}
 }
 
-// admitFragment counts a payload that was gathered, and returns an *OversizedError if it is a fragment that no
-// further one may follow. The transaction has committed, so that error takes this database out of service.
+// admitFragment counts a payload that was gathered, and returns an *OversizedError if it is a fragment after which
+// the log has no room for another. The transaction has committed, so that error takes this database out of
+// service.
 func (s *Shard) admitFragment(p entry.Payload) error {
 	if p.Type != entry.TypeFragment || len(p.Body) == 0 {
 		return nil

@@ -15,11 +15,10 @@ import (
 	"quorate/sidecar/status/admin"
 )
 
-// This file has every assignment to a shard's state, proposing, restart, open and settled, as named
-// transitions. The caller of each function here holds the monitor, except of Snapshot, and wakes
-// the watchers after a transition.
+// This file has every assignment to a shard's state, proposing, restart, open and settled, as named transitions.
+// The caller holds the monitor for every function here except Snapshot, and wakes the watchers after a transition.
 //
-// A transition that takes the database out of service is allowed in every state. One towards service goes
+// A transition that takes the database out of service is allowed in every state. A transition towards service goes
 // through enter, which refuses it in a wrong state. Main's goroutine closes the database for all shards, so
 // another shard may be in the middle of a step then: the end of that step must not hide the repair.
 
@@ -45,13 +44,13 @@ type roleState struct {
 	state       State
 	applied     paxosgroup.Slot
 	applying    paxosgroup.Slot   // the last slot of the newest batch that replay has begun
-	awaits      paxosgroup.Slot   // of main's log: replay has last had to wait for it,
-	needed      paxosgroup.Slot   // and has last seen that the database shows it
+	awaits      paxosgroup.Slot   // the slot of main's log for which replay has last had to wait
+	needed      paxosgroup.Slot   // the slot of main's log that replay has last seen the database show
 	catchUp     pacing.CatchUp    // how long replay needs for the rest
 	asked       paxosgroup.Slot   // up to here something waits, or has waited, for replay
 	durable     paxosgroup.Slot   // everything up to here is on disk in this database, with no large transaction cut in two
 	redelivered entry.LSN         // the server sends no commit again that ends below it
-	progress    uint64            // replay's progress when the last session ended; applied is valid for that
+	progress    uint64            // replay's progress when the last session ended; applied is valid for that progress
 	open        bool              // the fence is open
 	openSince   time.Time         // when this process opened the fence
 	hasLed      bool              // the fence has been open since the region last began to follow
@@ -61,7 +60,7 @@ type roleState struct {
 	settled     bool              // no local transaction is left that could still commit or be divergent
 	conflict    string            // the entry that does not fit the database and has stopped replay; empty: none
 	held        bool              // replay waits for an image
-	portion     portion           // of the large transaction that replay applied last
+	portion     portion           // the progress of the large transaction that replay applied last
 	readsBack   time.Time         // since when a promotion has waited for the server to send what replay wrote; zero: it does not
 }
 
@@ -107,7 +106,7 @@ func (s *Shard) Conflict() string { return s.role.conflict }
 // Term returns the current effective term.
 func (s *Shard) Term() paxosgroup.Ballot { return s.view.term.ballot }
 
-// TermSlot returns the slot of that term's opening.
+// TermSlot returns the slot of the current term's opening.
 func (s *Shard) TermSlot() paxosgroup.Slot { return s.view.term.slot }
 
 // Learned returns the last slot that was judged.
@@ -132,8 +131,8 @@ func (s *Shard) Session() *Session { return s.session }
 type Snapshot struct {
 	Placement cluster.ShardRecord
 	Apart     bool              // its own log orders its commits
-	Writable  bool              // the fence is open and commits are proposed,
-	Proposing paxosgroup.Ballot // in this term
+	Writable  bool              // the fence is open and commits are proposed
+	Proposing paxosgroup.Ballot // the term in which commits are proposed
 	OpenSince time.Time         // when this process last opened the fence
 	Learned   paxosgroup.Slot
 	Session   *Session // nil: PostgreSQL is not connected
@@ -174,7 +173,7 @@ func (s *Shard) setSettled(settled bool) {
 	}
 }
 
-// setApplied also tells the group, whose next opening may wait for that.
+// setApplied also tells the group, whose next opening may wait for the applied slot.
 func (s *Shard) setApplied(slot paxosgroup.Slot) {
 	s.role.applied = slot
 	if s.group != nil {
@@ -214,8 +213,8 @@ func (s *Shard) withhold(term paxosgroup.Ballot) {
 	s.proposalRefused(term)
 }
 
-// StartOver begins a new stream of commits, which sends again all that was not confirmed. A term
-// that waited for that begins to propose.
+// StartOver begins a new stream of commits, which sends again all that was not confirmed. A term that waited for
+// the new stream begins to propose.
 func (s *Shard) StartOver() {
 	s.account.StartOver()
 	s.set.keys = placement.Keys{}

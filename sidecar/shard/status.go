@@ -41,7 +41,7 @@ func (s *Shard) RegionStatus() admin.RegionStatus {
 func (s *Shard) Assess() (admin.RegionStatus, *health.Report) {
 	st := s.group.Status()
 	now := s.set.now()
-	var known admin.RegionStatus // by others than the shard
+	var known admin.RegionStatus // the fields that other parts than the shard fill in
 	for _, annotate := range s.set.annotators {
 		annotate(s.name, &known)
 	}
@@ -62,7 +62,7 @@ func (s *Shard) Assess() (admin.RegionStatus, *health.Report) {
 	r.CaughtUp = s.caughtUp(time.Now()) && s.readable()
 	if s.onlyLog() { // there is nothing to apply
 		r.Applied, r.Lag, r.LagSlots, r.CaughtUp = 0, 0, 0, st.Leader != 0
-	} else if s.IsMain() { // which answers for the whole region
+	} else if s.IsMain() { // main answers for the whole region
 		r.CaughtUp = r.CaughtUp && s.set.othersCaughtUp(time.Now())
 	}
 	switch st.Role {
@@ -154,7 +154,7 @@ func (set *Set) StatusFor(ctx context.Context, name string, all bool) (admin.Clu
 	return st, nil
 }
 
-// showDisk shows how full the disks of the log are.
+// showDisk returns a command that shows how full the disks of the log are.
 func (s *Shard) showDisk() string {
 	return "df -h " + strings.Join(s.cfg.Log.Directories(), " ")
 }
@@ -283,7 +283,7 @@ func (m shardMetrics) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-// ReplayStats are those of all shards.
+// ReplayStats returns the totals of replay over all shards.
 func (set *Set) ReplayStats() replay.Stats {
 	set.mu.Lock()
 	defer set.mu.Unlock()

@@ -19,11 +19,11 @@ type TransactionIDs interface {
 	Look()
 	// BeforeWrites returns when the server's ids are above those of the previous writer.
 	BeforeWrites(ctx context.Context, previous string) error
-	// Unfit reports whether that would take long. changed is closed when this changes.
+	// Unfit reports whether BeforeWrites would take long. changed is closed when the answer changes.
 	Unfit() (unfit bool, changed <-chan struct{})
 }
 
-// anyIDs stands for none, in a witness.
+// anyIDs is the TransactionIDs of a witness, and does nothing.
 type anyIDs struct{}
 
 func (anyIDs) Committed(uint64)                           {}
@@ -39,7 +39,7 @@ func (set *Set) transactionIDs() TransactionIDs {
 	return set.ids
 }
 
-// Counter is a capture.Config's Counter.
+// Counter implements capture.Config.Counter.
 func (set *Set) Counter() xid.Reading { return set.transactionIDs().Counter() }
 
 // Interrupted reports whether this database may have been the last to take the writes of the shard's log, and takes them
@@ -54,8 +54,8 @@ func (s *Shard) Interrupted() bool {
 	return s.role.state == admin.StateStarting || s.view.term.incarnation == s.incarnation || hasLed && s.role.applied < s.view.term.slot
 }
 
-// previousWriter returns the region that took a shard's writes before this one was elected; empty: it is
-// not known.
+// previousWriter returns the region that took a shard's writes before this one was elected, or "" if that is not
+// known.
 func (s *Shard) previousWriter() string {
 	s.mu.Lock()
 	last, unfolded := s.view.lastForeign, !s.IsMain() && s.placed.Opened < s.placed.Decided

@@ -25,18 +25,18 @@ import (
 
 const (
 	WritableWait  = 30 * time.Second     // how long the new leader may take until it accepts writes
-	WritableEvery = 5 * time.Millisecond // interval at which it is asked
+	WritableEvery = 5 * time.Millisecond // the interval at which the new leader is asked
 )
 
-// A region that takes over first applies what it is behind, and no client can write
-// meanwhile: the schema change that it is applying may take as long as on the leader. So a
-// planned transfer gives it nearWithin to get near, while this region goes on taking writes.
+// A region that takes over first applies its backlog, and no client can write meanwhile: the schema change that it
+// is applying may take as long as on the leader. So a planned transfer gives it nearWithin to get near, while this
+// region goes on taking writes.
 const (
 	nearWithin = 30 * time.Second
 	nearLag    = 500 * time.Millisecond // a region that keeps up is less behind
-	nearLagMax = promoteWithin / 4      // one that is further behind may not open its database in time
+	nearLagMax = promoteWithin / 4      // a region that is further behind may not open its database in time
 	nearEvery  = 50 * time.Millisecond
-	askEvery   = 250 * time.Millisecond // while clients get ready
+	askEvery   = 250 * time.Millisecond // the interval at which the successor is asked while clients get ready
 )
 
 // comingWithin is how long a planned transfer waits for a region that does not answer, is
@@ -50,20 +50,20 @@ type Transfers struct {
 	turns       turns
 	withdrawals int // slow promotions that were given up since one was completed; only RunRoles uses it
 
-	// These concern a drain.
+	// These fields concern a drain.
 	standsIn     atomic.Bool                                   // the region was drained already when it took over
 	draining     bool                                          // attemptDrain runs; the monitor guards it
-	drainFailure atomic.Pointer[error]                         // of the last attempt to hand over
+	drainFailure atomic.Pointer[error]                         // the error of the last attempt to hand over
 	drained      atomic.Pointer[sidecarpb.HandOverReply_Shard] // the hand-over, until it is reported
 }
 
-// Leader is Shard.Leader, for those who decide whether to step aside.
+// Leader is Shard.Leader, for the callers that decide whether to step aside.
 func (tr *Transfers) Leader() string { return tr.shard.Leader() }
 
-// Transfer transfers leadership to a region, waits until that
-// takes writes, and returns how long no region did. The new leader reports since when
-// it takes writes; the answer is assumed to take half of the round trip. All regions log
-// why. It waits for open transactions until shortly before ctx ends, unless how says otherwise.
+// Transfer transfers leadership to a region, waits until that region takes writes, and returns how long no region
+// did. The new leader reports since when it takes writes; the answer is assumed to take half of the round trip.
+// All regions log the reason why. Transfer waits for open transactions until shortly before ctx ends, unless how
+// says otherwise.
 func (tr *Transfers) Transfer(ctx context.Context, to, why string, how admin.TransferOptions) (admin.Pause, error) {
 	return tr.transferFor(ctx, succession.Request, to, why, how)
 }
@@ -123,7 +123,7 @@ type pausedError struct{ error }
 
 func (e pausedError) Unwrap() error { return e.error }
 
-// handInTurn is handLeadership for a planned transfer. It starts over if another one goes first, or a transaction slips in.
+// handInTurn is handLeadership for a planned transfer. It starts over if another transfer goes first, or a transaction slips in.
 func (tr *Transfers) handInTurn(ctx context.Context, cause succession.Cause, to string, why paxosgroup.Reason, open *openTransactions, urgent bool) (handedOver, error) {
 	for ; ; urgent = false {
 		turn, done, err := tr.turns.take(ctx, urgent)
@@ -144,7 +144,8 @@ func (tr *Transfers) handInTurn(ctx context.Context, cause succession.Cause, to 
 }
 
 // handLeadership transfers leadership to a region, which may still have to open its database for writes. near is how long
-// that may take to get near before writes stop. The end of turn interrupts only the waits that precede the hand-over.
+// that region may take to catch up before writes stop. The end of turn interrupts only the waits that precede the
+// hand-over.
 func (tr *Transfers) handLeadership(ctx, turn context.Context, cause succession.Cause, to string, why paxosgroup.Reason, near time.Duration, open *openTransactions) (handedOver, error) {
 	st := tr.shard.group.Status()
 	if st.Role != paxosgroup.Leader {
@@ -243,8 +244,8 @@ func (tr *Transfers) leadsOn(ctx context.Context) bool {
 	return leads()
 }
 
-// keepAsking asks a region for its state until latest is called, which returns the last answer.
-// Clients may take half a minute to get ready, and it costs them nothing.
+// keepAsking asks a region for its state until latest is called, which returns the last answer. Clients may take
+// half a minute to get ready, and asking meanwhile does not delay them.
 func keepAsking[T any](ctx context.Context, ask func(context.Context) T) (latest func() *T) {
 	ctx, cancel := context.WithCancel(ctx)
 	var last atomic.Pointer[T]
@@ -479,8 +480,8 @@ func (set *Set) Relieve(ctx context.Context) error {
 	return g.Wait()
 }
 
-// Paused returns when writes began to pause: when the region refused them, or when clients
-// had to wait before that, zero if none did.
+// Paused returns when writes began to pause: the earlier of the times when the region refused them and when
+// clients began to wait. waiting is zero if no client waited.
 func Paused(refused, waiting time.Time) time.Time {
 	if !waiting.IsZero() && waiting.Before(refused) {
 		return waiting
@@ -495,12 +496,12 @@ var errOvertaken = errors.New("another transfer goes first")
 // another holds. The zero value is ready.
 type turns struct {
 	mu     sync.Mutex
-	cancel context.CancelCauseFunc // of the transfer that has the turn; nil: none has
-	freed  chan struct{}           // closed when the waiting ones are to look again
+	cancel context.CancelCauseFunc // cancels the transfer that has the turn; nil if none has it
+	freed  chan struct{}           // closed when the waiting transfers are to check again
 	urgent int                     // urgent transfers that wait
 }
 
-// take waits for the turn. An urgent transfer goes before the others, and ends the context of the one that has it.
+// take waits for the turn. An urgent transfer goes before the others, and ends the context of the transfer that has the turn.
 func (q *turns) take(ctx context.Context, urgent bool) (turn context.Context, done func(), err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

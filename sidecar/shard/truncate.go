@@ -33,8 +33,8 @@ const (
 
 // needs are the limits of a truncation: entries above each are needed.
 type needs struct {
-	own    paxosgroup.Slot // by this region itself: never passed
-	others paxosgroup.Slot // by other regions and the change feed
+	own    paxosgroup.Slot // for this region itself; a truncation never passes it
+	others paxosgroup.Slot // for other regions and the change feed
 }
 
 // cutAt returns the slot up to which a log that begins after base and takes size bytes
@@ -64,7 +64,7 @@ func needsOf(holds shardlog.List) needs {
 // shards that it led move at once, and no log has to be truncated that soon.
 const countedMax = 16
 
-// DueForTruncation lists all shards, and those to look at, which take turns.
+// DueForTruncation lists the sessions of all shards, and the sessions whose durable slot is to be checked. If too many are due, they take turns.
 func (set *Set) DueForTruncation(turn int) (parts, due []*Session) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
@@ -170,7 +170,7 @@ func (s *Shard) truncate(ctx context.Context, member *cluster.Member, atMost pax
 	}
 	if s.set.saved < s.set.placings || !s.space.holds.BeginTruncation(to, time.Now()) {
 		s.mu.Unlock()
-		return blocked, nil // needed by an image that was begun in the meantime, or not noted elsewhere yet
+		return blocked, nil // an image that was begun meanwhile needs the entries, or a placement is not saved yet
 	}
 	f := cluster.Checkpoint{Incarnation: s.database.Incarnation(), Slot: to, LastForeign: s.view.ground.LastForeign, EffectiveLSN: s.view.ground.EffectiveLSN, Redelivered: max(redelivered, s.view.ground.Redelivered)}
 	for _, t := range s.view.foreign {
@@ -212,8 +212,8 @@ func (s *Shard) truncate(ctx context.Context, member *cluster.Member, atMost pax
 }
 
 // pastLargeTransaction returns where to truncate a log that is above its budget. No log is cut within a transaction,
-// and a large one may exceed the budget by itself. Then it goes as a whole when no region needs it, or before the
-// disk is full.
+// and a large one may exceed the budget by itself. Then the transaction is dropped as a whole when no region needs
+// it, or before the disk is full.
 func (s *Shard) pastLargeTransaction(to paxosgroup.Slot, b shardlog.Budget, n needs) paxosgroup.Slot {
 	s.mu.Lock()
 	whole := s.view.keptAfter(to)

@@ -24,7 +24,7 @@ import (
 // them, and spans are made from them afterwards.
 type Stamps struct {
 	wait.Commit
-	term paxosgroup.Ballot // in which it was proposed; zero if this stream has not proposed it
+	term paxosgroup.Ballot // the term in which the commit was proposed; zero if this stream has not proposed it
 }
 
 // explainedFrom is the wait from which a commit's main cause is found although the commit is not traced.
@@ -33,7 +33,7 @@ const explainedFrom = 10 * time.Millisecond
 // waits measures and explains how long clients wait for their commits. mu guards it.
 type waits struct {
 	recorder wait.Recorder
-	parts    wait.Parts // of the commit that was explained last, to save allocations
+	parts    wait.Parts // a buffer for the parts of the commit that was explained last, to save allocations
 	seconds  prometheus.Histogram
 	sessions wait.Sessions // as the server has last shown them; nil without tracing
 
@@ -97,7 +97,7 @@ func (w *confirmedWait) explain() {
 	waits := &s.set.waits
 	waits.parts = waits.recorder.Explain(waits.parts[:0], &c.Commit)
 	s.commits.recent.Explained(w.slot, recent.ExplanationOf(waits.parts, c.Traced))
-	if c.Traced { // Few of the others need their parts again, and are explained anew.
+	if c.Traced { // Few untraced commits need their parts again, and these are explained anew.
 		w.parts = slices.Clone(waits.parts)
 	}
 }
@@ -144,7 +144,7 @@ func (w *confirmedWait) mayGoOn() bool {
 	return w.throughGateway() || w.shard.set.tracer != nil && len(w.shard.cfg.Current().RemoteApplyRegions) > 0
 }
 
-// keepOpen reports false if there is no room for the wait. The caller holds mu.
+// keepOpen adds a wait to the open ones, and reports false if there is no room for it. The caller holds mu.
 func (set *Set) keepOpen(w confirmedWait) bool {
 	open := set.waits.open
 	if len(open) >= openMax {
@@ -254,7 +254,7 @@ func (w *confirmedWait) mayBeAnsweredElsewhere() bool {
 }
 
 const (
-	// answersMax bounds the answers that are still to be reported, and those in one report. Further ones are dropped.
+	// answersMax bounds the answers that are still to be reported, and the answers in one report. Further answers are dropped.
 	answersMax = 4096
 	// answersEvery is for how long answers are gathered for one report.
 	answersEvery = 50 * time.Millisecond
@@ -318,8 +318,8 @@ func (set *Set) reportAnswers(ctx context.Context) error {
 }
 
 // NoteFailover measures the wait of a commit whose leader was lost, and queues its spans. Only the gateway that has
-// answered the client can tell that: the lost leader never confirmed the commit, and the next one does not know
-// whether a client still waited. It never blocks.
+// answered the client can tell how long that wait was: the lost leader never confirmed the commit, and the next
+// leader does not know whether a client still waited. It never blocks.
 func (set *Set) NoteFailover(f wait.Failover) {
 	select {
 	case set.failovers <- f:
@@ -380,8 +380,8 @@ type commitSpans struct {
 	wait   tracing.Wait
 }
 
-// Bounds of the queues of commits without spans. When one is full, further commits get no spans. Those that find
-// the queue of slow quorums full get theirs without the name of the slow region.
+// These limits bound the queues of commits without spans. When a queue is full, further commits get no spans. A
+// commit that finds the queue of slow quorums full gets its spans without the name of the slow region.
 const (
 	spansMax       = 4096
 	failoversMax   = 1024
