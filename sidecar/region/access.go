@@ -30,7 +30,7 @@ func (c *connection) BlockClients(ctx context.Context, s *shard.Shard) error {
 	return c.server.ShutOut(ctx)
 }
 
-// staysClosed reports whether the database is to be closed again when the sidecar has its sessions. One that was
+// staysClosed reports whether the database is to be closed again when the sidecar has its sessions. A database that was
 // just repaired has nothing to hide from the superusers who have entered beside the sidecar. The caller holds accessMu.
 func (c *connection) staysClosed() bool {
 	c.mu.Lock()
@@ -38,7 +38,7 @@ func (c *connection) staysClosed() bool {
 	return c.region.Blocked() && !c.repaired
 }
 
-// closeIfAjar closes the database again if the set-up has opened it for the sidecar's sessions, and these were not established.
+// closeIfAjar closes the database again if the set-up has opened it for the sidecar's sessions, and these sessions were not established.
 func (r *Region) closeIfAjar(db *pgserver.Server) error {
 	if !r.ajar {
 		return nil
@@ -108,10 +108,10 @@ func (r *Region) Blocked() bool { return len(r.database.blockedBy) > 0 }
 // BlockedBy implements shard.Database.
 func (r *Region) BlockedBy(s *shard.Shard) bool { return r.database.blockedBy[s] }
 
-// finish lets shards that this region leads, and that have nothing to discard, end their
-// terms in order before the database is repaired or replaced because of another one. Their
-// commits behind the one to be discarded cannot be confirmed, but can become effective.
-// Those that do not are discarded with it. Only RunRoles may call it.
+// finish lets shards that this region leads, and that have nothing to discard, end their terms in order before the
+// database is repaired or replaced because of another shard. Their commits behind the commit to be discarded
+// cannot be confirmed, but can become effective. The commits that do not become effective are discarded with it.
+// Only RunRoles may call it.
 func (c *connection) finish(ctx context.Context) error {
 	// The caller holds mu.
 	goesOn := func(s *shard.Shard) bool {
@@ -182,7 +182,7 @@ func (c *connection) quarantine(ctx context.Context) error {
 	return end
 }
 
-// supersededWithin bounds the questions of closeIfSuperseded. A COMMIT that waits for the sidecar may hold a lock that they need.
+// supersededWithin bounds the queries of closeIfSuperseded. A COMMIT that waits for the sidecar may hold a lock that they need.
 const supersededWithin = 3 * time.Second
 
 // closeIfSuperseded closes the database of a former leader of main before the sidecar begins its start, which takes seconds.
@@ -200,8 +200,8 @@ func (r *Region) closeIfSuperseded(ctx context.Context, db *pgserver.Server) (cl
 	return true, db.ShutOut(ctx)
 }
 
-// supersededBy returns the region that takes main's writes in a term of which the database knows nothing. It returns none after
-// an error, which the start then meets and reports too, and none for an unfit server, which an operator has to get into.
+// supersededBy returns the region that takes main's writes in a term of which the database knows nothing. It returns "" after
+// an error, which the start then meets and reports too, and "" for an unfit server, which an operator has to get into.
 func (r *Region) supersededBy(ctx context.Context, db *pgserver.Server) string {
 	ctx, cancel := context.WithTimeout(ctx, supersededWithin)
 	defer cancel()
@@ -227,12 +227,12 @@ func (r *Region) supersededBy(ctx context.Context, db *pgserver.Server) string {
 
 // A doubt (see package doubt) begins when a region that has led starts, loses its server or terminates a session
 // that has written, and when the database is closed to clients. It ends when the commits from before the connection
-// and those of the terminated sessions are confirmed, and the database is open again.
+// and the commits of the terminated sessions are confirmed, and the database is open again.
 
 const (
-	// doubtLook is how often a region in doubt looks whether the doubt is over, unless it is woken.
+	// doubtLook is how often a region in doubt checks whether the doubt is over, unless it is woken.
 	doubtLook = 20 * time.Millisecond
-	// ledLook is how often a region that has led looks whether it only follows.
+	// ledLook is how often a region that has led checks whether it only follows.
 	ledLook = tick.Idle
 )
 
@@ -274,7 +274,7 @@ func (c *connection) resolveDoubts(ctx context.Context) error {
 	return nil
 }
 
-// endDoubt ends the doubt if it is over within doubtLook, and otherwise takes that long. The commits up to shown must be confirmed.
+// endDoubt ends the doubt if it is over within doubtLook, and otherwise returns after doubtLook. The commits up to shown must be confirmed.
 func (c *connection) endDoubt(ctx context.Context, shown entry.LSN) {
 	r := c.region
 	over := func() bool {

@@ -189,8 +189,7 @@ func (r *Region) Confirm() {
 		r.noteHold(wait.Suspension, nil)
 		return
 	}
-	// Nor is anything checked before the next confirmation is due: all that has arrived
-	// stays pending.
+	// Nothing is checked before the next confirmation is due: all that has arrived stays pending.
 	if r.paced > 0 && leads && time.Since(r.told) < r.paced {
 		r.noteHold(wait.Throttle, nil)
 		return
@@ -296,8 +295,8 @@ func (c *connection) runCapture(ctx context.Context) error {
 const lostStreamWithin = 5 * time.Second
 
 // outlastsLoss reports whether err is the loss of a stream's session, and a new stream can follow in this connection. A
-// new stream forgets the commits that are not decided until the server sends them again. Only a shard that takes
-// writes can bear that, because the others may be about to conclude that they have no such commit. Intact needs
+// new stream forgets the commits that are not decided until the server sends them again. Only a shard that takes writes
+// can tolerate that, because the other shards may be about to conclude that they have no such commit. Intact needs
 // everything from the beginning of the connection in one stream.
 func (c *connection) outlastsLoss(ctx context.Context, err error) bool {
 	if !pgsession.Lost(err) {
@@ -316,7 +315,7 @@ func (c *connection) outlastsLoss(ctx context.Context, err error) bool {
 	return true
 }
 
-// openStreams opens those of all databases, also while a shard that is not settled keeps these closed.
+// openStreams opens the streams of all databases, also while a shard that is not settled keeps the databases closed.
 func (c *connection) openStreams(ctx context.Context, cfg capture.Config) (streams *database.Streams, err error) {
 	c.region.accessMu.Lock()
 	defer c.region.accessMu.Unlock()
@@ -386,7 +385,7 @@ func (r *Region) GiveUp(ctx context.Context, p entry.Payload) error {
 	return of.Gather(ctx, term, p, nil)
 }
 
-// orphansWithin bounds the wait for room in a log. The next round tries again.
+// orphansWithin bounds the wait for room in a log. The next round retries.
 const orphansWithin = 200 * time.Millisecond
 
 // streamingConfig returns what package streaming needs for a database.
@@ -423,8 +422,8 @@ func (c *connection) fitBrakes(ctx context.Context, d *database.Database) error 
 	return nil
 }
 
-// torn is a capture.Config's Torn. No log can hold such a commit whole, unless both shards
-// had the same log when it was made and PostgreSQL only sends it again.
+// torn implements capture.Config.Torn. No log can hold all of a commit that has written in two shards, unless both
+// shards had the same log when it was made and PostgreSQL only sends it again.
 func (r *Region) torn(b capture.Begin, other string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

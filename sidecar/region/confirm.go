@@ -27,12 +27,11 @@ const askVisible = "SELECT ARRAY(SELECT x FROM unnest($1::int8[]) x WHERE pg_vis
 
 var errTermEnded = errors.New("a term of this region ended before the commit was confirmed")
 
-// Confirmed waits until all earlier commits of a process of this region's server are confirmed: a
-// majority of the regions has them, and, if applied is set, remote_apply_regions show them. An error
-// says that this is not known.
+// Confirmed waits until all earlier commits of a process of this region's server are confirmed: a majority of the
+// regions has them, and, if applied is set, remote_apply_regions show them. An error says that this is not known.
 //
-// The server does not tell whose a commit is. But one that has returned to its session is visible, so Confirmed does not
-// wait for those that the server still hides.
+// The server does not tell which session has made a commit. But a commit that has returned to its session is visible, so
+// Confirmed does not wait for the commits that the server still hides.
 func (r Routes) Confirmed(ctx context.Context, process uint32, applied bool) error {
 	terms, se := r.region.shards.Terms(), r.region.main.Snapshot().Session
 	if se == nil || len(terms) == 0 {
@@ -47,7 +46,7 @@ func (r Routes) Confirmed(ctx context.Context, process uint32, applied bool) err
 	if err != nil {
 		return err
 	}
-	// await returns when all up to end is confirmed, or all except some commits that enough accepts.
+	// await returns when everything up to end is confirmed, or when enough accepts the commits that are still pending.
 	await := func(enough func(pending []uint64) bool) (pending []uint64, _ error) {
 		var unknown error
 		err := r.region.mu.Await(ctx, func() (done bool) {
@@ -200,14 +199,14 @@ func (r Routes) Confirmations(ctx context.Context) (func(context.Context, entry.
 // sidecar checks which of the commits in flight are visible.
 
 const (
-	suspenseMax    = 100              // commits checked at a time, the newest
-	notWaitingTold = 10 * time.Minute // how long HEALTH mentions one after it was seen
+	suspenseMax    = 100              // how many of the newest commits are checked at a time
+	notWaitingTold = 10 * time.Minute // how long HEALTH mentions such a commit after it was seen
 )
 
 // notWaiting is what is known of commits that return without waiting.
 type notWaiting struct {
-	settings string    // roles and databases configured that way; empty: none
-	seen     time.Time // when one was last seen
+	settings string    // the roles and databases that are configured not to wait; empty if there are none
+	seen     time.Time // when such a commit was last seen
 	through  entry.LSN // commits up to here are not looked at any more
 	before   time.Time // the server has restarted since the commits before this time, so no client waits for them
 }
@@ -235,9 +234,9 @@ func announces(body []byte) bool {
 	return false
 }
 
-// inSuspense returns the newest transactions whose commits were captured and are not
-// confirmed. Those from before the server's last start or crash have been visible since, also if their
-// sessions were waiting then.
+// inSuspense returns the newest transactions whose commits were captured and are not confirmed. It leaves out the
+// commits from before the server's last start or crash, which have been visible since, also if their sessions were
+// waiting then.
 func (r *Region) inSuspense(started time.Time) []uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -286,16 +285,15 @@ const (
 // what PostgreSQL was told is flushed; otherwise it is zero.
 type unapplied struct {
 	region string
-	to     entry.LSN // it has applied all commits up to here,
-	since  time.Time // and no more since this time
+	to     entry.LSN // the region has applied all commits up to here
+	since  time.Time // since when it has applied no more
 }
 
 // remoteApply reports whether remote_apply_regions names any region.
 func (c *connection) remoteApply() bool { return len(c.cfg.Current().RemoteApplyRegions) > 0 }
 
-// confirmApplied tells PostgreSQL up to where all of remote_apply_regions have applied
-// its commits, until ctx ends. A COMMIT of a session with synchronous_commit =
-// remote_apply waits for that.
+// confirmApplied tells PostgreSQL up to where all of remote_apply_regions have applied its commits, until ctx
+// ends. A COMMIT of a session with synchronous_commit = remote_apply waits for this report.
 func (c *connection) confirmApplied(ctx context.Context) error {
 	for {
 		changed := c.cfg.Changed()

@@ -37,7 +37,7 @@ func (c *connection) connect(ctx context.Context) error {
 	})
 }
 
-// connectFirst opens the plain sessions with the first database, and checks that and the server.
+// connectFirst opens the plain sessions with the first database, and checks the database and the server.
 func (c *connection) connectFirst(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
@@ -262,7 +262,7 @@ func (c *connection) recognise(ctx context.Context) (why, err error) {
 }
 
 // Operators and their jobs terminate sessions, idle ones above all. So each loop of a connection begins a round with
-// pgserver.Reopener.Renew for the sessions that it owns, and repeats a round that has lost one. The stream goes on
+// pgserver.Reopener.Renew for the sessions that it owns, and repeats a round that has lost a session. The stream goes on
 // meanwhile. No commit is confirmed without the rounds of the vetting and the sampler, or while the watchdog has no session.
 
 // setUpSessions prepares the plain sessions that a connection has just opened.

@@ -35,17 +35,17 @@ import (
 // errRewind ends a session in whose database transactions must be undone.
 var errRewind = errors.New("transactions in the database must be undone")
 
-// errRewound ends a session after they were undone: the next one starts from the
-// repaired database.
+// errRewound ends a session after such transactions were undone: the next session starts from the repaired
+// database.
 var errRewound = errors.New("the database was repaired")
 
-// sendingSeen is how long that observation counts: the next may take as long as the watchdog
-// waits for an answer.
+// sendingSeen is how long the server counts as serving the stream after the watchdog has last seen its walsender.
+// The watchdog may wait that long for its next answer.
 const sendingSeen = answerWithin
 
-// connection is one period of being connected to the region's PostgreSQL. It opens all
-// sessions that it will need when it begins, and each loop replaces its own if the server ends them: see connect.go.
-// The connection ends when that fails, as it does after a restart. The acceptor, the log and the learner continue without it.
+// connection is one period of being connected to the region's PostgreSQL. It opens all sessions that it will need when it
+// begins, and each loop replaces its own sessions if the server ends them. The connection ends when that fails, as it does
+// after a restart. The acceptor, the log and the learner continue without it.
 type connection struct {
 	region *Region
 	shards *shard.Set
@@ -58,38 +58,38 @@ type connection struct {
 	server   *pgserver.Server
 	reopener *pgserver.Reopener
 	member   *cluster.Member
-	done     chan struct{} // closed when it has ended
+	done     chan struct{} // closed when the connection has ended
 
 	repaired bool // the last connection has repaired the database, and this one has not closed it since; under accessMu
 
 	wal wal.Tail // read once for roles and for sequences
 
 	ctl          *pgx.Conn         // main's roles: fence and settings
-	controls     *shard.Controls   // the same for secondary shards
+	controls     *shard.Controls   // the control connections of secondary shards
 	watch        *pgx.Conn         // watchdog
 	position     *pgx.Conn         // reads the replication slot's position
-	syncTestConn *pgx.Conn         // runs the test commit, and then those of proveFlushes
+	syncTestConn *pgx.Conn         // runs the test commit, and then the commits of proveFlushes
 	globals      *pgx.Conn         // roles and settings
 	undo         *pgx.Conn         // reads what must be undone, if anything
 	committed    catalog.Committed // reads commits that wait, for changes of roles
 	replays      []*replay.Shared  // connections that replay secondary shards in turn
-	aside        *replay.Shared    // another one, for what takes long; nil if the server has no room for it
+	aside        *replay.Shared    // a further connection, for batches that take long; nil if the server has no room for it
 
 	databases *database.Set     // nil until the server has been examined
 	session   *shard.Session    // main's; nil until the connections are open
-	parts     []*shard.Session  // those of all shards, main's first; mu guards it
+	parts     []*shard.Session  // the sessions of all shards, main's first; mu guards it
 	roles     *pgroles.Follower // nil until the connections are open
-	exporter  *export.Exporter  // the same
+	exporter  *export.Exporter  // nil until the connections are open
 
-	probed       internals.Report // at the beginning
+	probed       internals.Report // the results of the probes when the connection began
 	mayUnpublish atomic.Bool      // see proveDecoding
 
 	start       time.Time                    // start time of the postmaster
 	mark        pgserver.Mark                // identifies the server, the database and its publication
-	state       pgserver.State               // at the beginning
-	flushed     entry.LSN                    // at the beginning
+	state       pgserver.State               // the database's state when the connection began
+	flushed     entry.LSN                    // the server's flush position when the connection began
 	redelivered entry.LSN                    // the server's position at the beginning, from which the stream sends commits again
-	resumptions map[entry.Database]entry.LSN // the same for each database
+	resumptions map[entry.Database]entry.LSN // redelivered for each database
 
 	listChanged chan struct{} // holds a token when the server has other databases than before
 	sending     atomic.Int64  // when the server was last seen to have a process that serves the stream, in Unix nanoseconds
@@ -102,7 +102,7 @@ type readOnlyDefault struct {
 	loadedAt atomic.Pointer[time.Time] // when the server has last loaded its configuration, as the watchdog has seen
 
 	mu      sync.Mutex
-	set, on bool // set: by this connection
+	set, on bool // set reports that this connection has set the default, and on is its value
 }
 
 func (r *Region) newConnection(ctx context.Context, db *pgserver.Server, member *cluster.Member) *connection {
@@ -215,8 +215,8 @@ func (c *connection) synchronous() bool {
 	return c.region.database.synchronous
 }
 
-// end ends the connection: nothing is proposed or confirmed any more. If the database was
-// closed to clients it is closed again, because it had been opened for our own sessions.
+// end ends the connection: nothing is proposed or confirmed any more. If the database was closed to clients it is
+// closed again, because it had been opened for the sidecar's own sessions.
 func (c *connection) end() {
 	r := c.region
 	c.main.Group().SetElectable(false)
@@ -336,12 +336,12 @@ func (c *connection) keepStream() *capture.Stream {
 	return c.region.stream
 }
 
-// takesWrites reports whether any shard does. The caller holds mu.
+// takesWrites reports whether this region takes the writes of any shard. The caller holds mu.
 func (c *connection) takesWrites() bool {
 	return slices.ContainsFunc(c.shards.Running(), (*shard.Shard).Writable)
 }
 
-// shutsDown asks the server whether it is shutting down. why ended the rest of the session.
+// shutsDown asks the server whether it is shutting down. why is the error that ended the rest of the session.
 func (c *connection) shutsDown(ctx context.Context, why error) bool {
 	c.mu.Lock()
 	led := c.takesWrites()
@@ -385,9 +385,8 @@ func (c *connection) lastCommits(ctx context.Context) {
 	}
 }
 
-// comeBack is called when a connection has ended with err, and reports whether the next one
-// should begin at once. If not, a leader has given up leadership, unless no other region can
-// take it.
+// comeBack is called when a connection has ended with err, and reports whether the next connection should begin at
+// once. If not, a leader has given up leadership, unless no other region can take it.
 func (r *Region) comeBack(ctx context.Context, db *pgserver.Server, err error) bool {
 	r.mu.Lock()
 	led := r.database.led

@@ -129,7 +129,7 @@ func (c *connection) serveDatabase(ctx context.Context, d *database.Database) er
 // hideRetry is the pause after a reader of pg_stat_activity was in the way of hideSessions.
 const hideRetry = 10 * time.Second
 
-// hideSessions is catalog.HideSessions until that succeeds, or ctx ends.
+// hideSessions retries catalog.HideSessions until it succeeds, or ctx ends.
 func hideSessions(ctx context.Context, d *database.Database) error {
 	hiding := pgserver.PeriodicCheck{What: "replace pg_stat_activity", Log: d.Log}
 	for {
@@ -204,7 +204,7 @@ func (f databasesRegion) BetweenBatches(ctx context.Context, step func() error) 
 	return step()
 }
 
-// databases returns those of the present connection; nil if there is none. The caller holds mu.
+// databases returns the databases of the present connection; nil if there is none. The caller holds mu.
 func (r *Region) databases() *database.Set {
 	if r.conn == nil {
 		return nil
@@ -212,7 +212,7 @@ func (r *Region) databases() *database.Set {
 	return r.conn.databases
 }
 
-// Databases lists the further databases by name. While the server is not connected, it lists those that it had.
+// Databases lists the further databases by name. While the server is not connected, it lists the databases of the last connection.
 func (r *Region) Databases() []catalog.Database {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -321,8 +321,9 @@ func (r Routes) PrepareChange(ctx context.Context, name string, a sqltext.Access
 // within watchInterval that there is another one.
 const guardEvery = 10 * time.Second
 
-// guardSkippedMax is how long the looks are skipped while all is well and the WAL shows no change of any database's
-// catalogs. Each costs the server a new process for every database. The look after this time is a minute after the last.
+// guardSkippedMax is how long the checks are skipped while all is well and the WAL shows no change of any database's
+// catalogs. Each check costs the server a new process for every database. The first check after this time comes a minute
+// after the previous one.
 const guardSkippedMax = time.Minute - guardEvery/2
 
 // guardOtherDatabases keeps tables out of the server's other databases. What it finds there never ends the

@@ -29,7 +29,7 @@ func (r *Region) SchemaChanges() uint64 {
 	return r.ledger.DDLCount + r.replayedDDL.Load()
 }
 
-// Computed has the tables whose rows this region's replay has computed, and that wait for a comparison.
+// Computed returns the tables whose rows this region's replay has computed, and that wait for a comparison.
 func (r *Region) Computed() *patrol.Computed { return &r.computed }
 
 // countingDDL returns cfg so that it counts the schema changes that it applies, and notes the tables that they compute.
@@ -68,7 +68,7 @@ const sweepsApart = 2 * time.Second
 // unreportedSender decides when the leader looks for schema changes that fire no event trigger:
 // at the newest relations after commits, and at everything a little later.
 type unreportedSender struct {
-	arrivals uint64 // of the ledger, at the last call
+	arrivals uint64 // the ledger's count of arrivals at the last call
 	busy     bool   // commits had arrived or were waiting then
 	owed     bool   // a sweep is due, as soon as sweepsApart allows
 	swept    time.Time
@@ -104,7 +104,7 @@ func (c *connection) sendUnreported(ctx context.Context, d *database.Database) e
 		if ctx.Err() != nil {
 			return nil
 		}
-		// All that is unreported changes a catalog. What a former leader has left is found when a term begins.
+		// Every unreported change alters a catalog. What a former leader has left is found when a term begins.
 		begins := !slices.Equal(tenures, led)
 		u.owed, led = u.owed || begins, tenures
 		if len(tenures) == 0 || !begins && !(writesDue() && (catalogsDue() || u.owed)) {
@@ -135,8 +135,8 @@ func (u *unreportedSender) send(ctx context.Context, conn *pgx.Conn, log *slog.L
 const (
 	// announceEvery is the interval at which the leader looks at its index builds.
 	announceEvery = 500 * time.Millisecond
-	// announceAfter is the age from which on followers build an index beside the leader. A shorter
-	// build holds up replay no longer than that.
+	// announceAfter is the age from which on followers build an index beside the leader. A shorter build holds up
+	// replay no longer than announceAfter.
 	announceAfter = time.Second
 )
 

@@ -27,9 +27,9 @@ import (
 // incarnation is one incarnation of this region's databases. The zero value stands for one
 // that no session has checked yet.
 type incarnation struct {
-	further     []catalog.Database // that the last connection had
+	further     []catalog.Database // the further databases that the last connection had
 	incarnation paxosgroup.Incarnation
-	blockedBy   map[*shard.Shard]bool // closed to clients until these are settled
+	blockedBy   map[*shard.Shard]bool // the database is closed to clients until these shards are settled
 	synchronous bool                  // a test commit was seen to wait for the sidecar
 	led         bool                  // the last session took writes
 	seedAsked   bool                  // an operator asked for re-seeding
@@ -97,7 +97,7 @@ func (r *Region) ReplayResumed() {
 // runIncarnations runs this region's database, one incarnation after the other.
 func (r *Region) runIncarnations(ctx context.Context, db *pgserver.Server, member *cluster.Member) error {
 	db.HurryFor(r.health)
-	var breaking sync.WaitGroup // also while the sidecar cannot connect because of one
+	var breaking sync.WaitGroup // runs also while a deadlock keeps the sidecar from connecting
 	defer breaking.Wait()
 	breaking.Go(func() { db.BreakDeadlocks(ctx, r.noteBlockers) })
 	breaking.Go(func() { r.watchStanding(ctx, member) })
@@ -177,10 +177,9 @@ func sectionOf(err error) health.Section {
 // up max_connections. Other clients may take each place at once.
 const crowdedMax = 10 * time.Second
 
-// makeRoom ends sessions of clients if err says that they leave no connection to the sidecar:
-// otherwise the region would not come back for as long as they do, and they would read an ever
-// older state. If ending idle ones does not help, the database is closed to clients until the
-// sidecar has its connections.
+// makeRoom ends sessions of clients if err says that they leave no connection to the sidecar: otherwise the region
+// would not come back for as long as they stay, and they would read an ever older state. If ending idle sessions
+// does not help, the database is closed to clients until the sidecar has its connections.
 func (r *Region) makeRoom(ctx context.Context, db *pgserver.Server, err error) {
 	if !pgserver.Crowded(err) {
 		r.crowded = time.Time{}
@@ -285,14 +284,14 @@ func (r *Region) beginWith(ctx context.Context, db *pgserver.Server, member *clu
 // runIncarnation runs one incarnation of the database: one learner, and a session whenever
 // PostgreSQL is available. It returns pgserver.ErrReplace when the database must be replaced.
 func (r *Region) runIncarnation(ctx context.Context, db *pgserver.Server, member *cluster.Member, inc paxosgroup.Incarnation) error {
-	// All that are known take part soon, and others are begun when they are made.
+	// All known shards take part soon, and later shards are begun when they are made.
 	if err := r.mu.Await(ctx, func() bool { return r.shards.AllRunning() }); err != nil {
 		return nil
 	}
 	r.mu.Update(func() {
 		if was := r.database.incarnation; was != 0 && was != inc {
-			r.doubt.Discard()         // with the former database
-			r.carried.ForgetApplied() // which may have been in another server
+			r.doubt.Discard()         // the doubt ends with the former database
+			r.carried.ForgetApplied() // the former database may have been in another server
 		}
 		r.database, *r.ledger, r.held = incarnation{incarnation: inc}, shard.Ledger{}, false
 		r.shards.ForgetMarks()

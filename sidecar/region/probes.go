@@ -24,7 +24,7 @@ import (
 	"quorate/sidecar/status/health"
 )
 
-// probeAgain is the pause before probes are repeated that could not be tried.
+// probeAgain is the pause before a retry of the probes that could not be run.
 const probeAgain = 3 * time.Second
 
 // errProbeFailed ends a connection, which chose its ways of working before the probe had its verdict.
@@ -122,13 +122,13 @@ func (c *connection) repeatProbes(ctx context.Context) error {
 	return nil
 }
 
-// proveDecoding lets replay keep large batches out of the publication, once that is shown to be safe,
-// and has the database refuse what the server does not decode as expected.
+// proveDecoding lets replay keep large batches out of the publication, once a probe has shown that to be safe, and
+// has the database refuse what the server does not decode as expected.
 func (c *connection) proveDecoding(ctx context.Context) error {
 	found := c.region.prober.ProveDecoding(ctx, c.start)
 	c.mayUnpublish.Store(found.Unpublishes)
 	if len(found.Report) > 0 && c.setLostFeatures(ctx, c.region.prober.Report()) != nil {
-		return errProbeFailed // the next connection refuses them from its start
+		return errProbeFailed // the next connection refuses the lost features from its start
 	}
 	return nil
 }
@@ -276,7 +276,7 @@ func (c *connection) prepare(ctx context.Context) error {
 	return err
 }
 
-// pipeline is prover.Config.Pipeline.
+// pipeline implements prover.Config.Pipeline.
 func (r *Region) pipeline() prover.Pipeline {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -35,7 +35,7 @@ const (
 	adoptWithin = 5 * time.Minute
 )
 
-// Standing returns what role.FateOf decides by, as far as this region knows. Intact does not say whether the
+// Standing returns the facts by which role.FateOf decides, as far as this region knows. Intact does not say whether the
 // server has been restarted since. Unrivalled is false, because only the other regions' reports to a recovery prove it.
 func (r *Region) Standing() role.Standing {
 	r.mu.Lock()
@@ -55,11 +55,11 @@ func (r *Region) AwaitsCopy() bool {
 // unadopted is what the regions' reports have shown.
 type unadopted struct {
 	known bool
-	why   string // the cluster does not go on with this database by itself; empty: that was not tried
+	why   string // why the cluster does not go on with this database by itself; empty if that was not tried
 	best  string // the region whose database loses least; empty: none can be adopted now
 }
 
-// NoteUnadopted has HEALTH say why the cluster does not go on with this database by itself, and which one an operator should choose.
+// NoteUnadopted has HEALTH say why the cluster does not go on with this database by itself, and which database an operator should choose.
 func (r *Region) NoteUnadopted(why, best string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -105,7 +105,7 @@ func (r *Region) watchStanding(ctx context.Context, member *cluster.Member) {
 	}
 }
 
-// standingOf leaves out Waited, and returns how long that takes.
+// standingOf returns the region's standing without the field Waited, and how long the region must wait before Waited is set.
 func (r *Region) standingOf(member *cluster.Member) (s role.Standing, patience time.Duration) {
 	id, _ := member.Current()
 	if s.Defect = id.Defective(); s.Defect == role.NoDefect || id.Incarnation() == 0 {
@@ -146,7 +146,7 @@ func (r *Region) spared(member *cluster.Member) bool {
 	return fate == role.AwaitSuccessor || fate == role.Adopt
 }
 
-// noSoundDatabase says that this region waits for a copy that no region can give; "": it does not. The caller holds mu.
+// noSoundDatabase says that this region waits for a copy that no region can give. Otherwise text is empty. The caller holds mu.
 func (r *Region) noSoundDatabase() (text, fix string) {
 	const none = "no region that answers has a database that matches the log"
 	switch u := r.unadopted; {
@@ -204,8 +204,8 @@ func (r *Region) recordDiscontinuity() error {
 }
 
 // keeps reports whether a database stays although its replication slot or its publication has a fault, so that
-// commits may have gone unseen. A follower has made none. The only database stays whatever it has made, and the
-// discontinuity is recorded first, because a new slot leaves no trace of it.
+// commits may have gone unseen. A follower has made no commits. The only database stays whatever it has made, and
+// the discontinuity is recorded first, because a new slot leaves no trace of it.
 func (r *Region) keeps(member *cluster.Member, mark pgserver.Mark, serverStarted time.Time, fault error) (bool, error) {
 	if r.main.Alone() {
 		r.log.Warn("keeping the database, because no other region has one: what was committed unseen is not in the log", "reason", fault)
@@ -221,7 +221,8 @@ func (r *Region) onlyFollowed(member *cluster.Member, mark pgserver.Mark, server
 }
 
 // recogniseFurther returns a pgserver.ErrReplace if a further database was exchanged for a copy with the same oid. Otherwise it
-// saves what shows that later. The only database stays, and the loss of its replication slot records the discontinuity.
+// saves the state of the database's directory, which shows a later exchange. The only database stays, and the loss of its
+// replication slot records the discontinuity.
 func (c *connection) recogniseFurther(ctx context.Context, d *database.Database, conn *pgx.Conn, made bool) error {
 	now, err := pgserver.ReadDirectory(ctx, conn)
 	if err != nil {

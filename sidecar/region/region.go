@@ -38,7 +38,7 @@ import (
 // confirmations release the COMMITs of all shards in the order of the WAL. The monitor guards
 // its mutable fields.
 type Region struct {
-	cfg       *config.Config // of this region
+	cfg       *config.Config // this region's configuration
 	clusterID uint64
 	others    *cluster.Regions
 	clients   shard.Clients
@@ -69,13 +69,13 @@ type Region struct {
 	conn     *connection // nil unless the shards have sessions that serve requests
 
 	upgraded      sync.Map               // has the replication slots of the further databases whose schema this process has brought up to date
-	firstDatabase atomic.Pointer[string] // its name; nil in a witness
+	firstDatabase atomic.Pointer[string] // the first database's name; nil in a witness
 
 	// Capture and confirmation.
 	ledger     *shard.Ledger
 	stream     *capture.Stream
-	receiving  capture.Times // of the transaction that is being received
-	lastCommit entry.LSN     // the end of the last one that was received; see mayPassMarks
+	receiving  capture.Times // the times of the transaction that is being received
+	lastCommit entry.LSN     // the end of the last commit that was received; see mayPassMarks
 	held       bool          // confirm nothing, because a test commit is in flight or the database is divergent
 	unwatched  bool          // confirm nothing, because the watchdog has lost its session and not seen the server since
 	paced      time.Duration // minimum time between confirmations, because replay in other regions is behind
@@ -91,7 +91,7 @@ type Region struct {
 	unapplied   unapplied     // a region that commits wait for, because of remote_apply
 	notWaiting  notWaiting    // commits that did not wait
 	discarded   discardedFiles
-	replayedDDL atomic.Uint64 // schema changes
+	replayedDDL atomic.Uint64 // counts the replayed schema changes
 	computed    patrol.Computed
 	rewindTries int       // interrupted repairs; only connections use it
 	ajar        bool      // the set-up has left a closed database open to superusers, for the first connection; only these two use it
@@ -101,12 +101,12 @@ type Region struct {
 // Config is what a region needs.
 type Config struct {
 	Shards     shard.Config
-	Seeding    *seeding.Progress // of images for this region's database
+	Seeding    *seeding.Progress // the progress of images for this region's database
 	Outcomes   *compare.Outcomes // receives what replay finds for paxosctl verify
-	Prober     *probing.Prober   // of this region's server; nil in a witness
-	Examiner   Examiner          // of that server; nil: there is none
+	Prober     *probing.Prober   // probes this region's server; nil in a witness
+	Examiner   Examiner          // examines this region's server; nil if there is none
 	LogFlushed func() uint64     // see prover.Config
-	Doubt      *doubt.State      // that the gateway obeys; nil: there is no gateway
+	Doubt      *doubt.State      // the state that the gateway obeys; nil if there is no gateway
 	// GatewayClients has the sessions that gateways have opened with this server; nil: there is no gateway.
 	GatewayClients *clients.Registry
 	// Dial returns the connection to another region.

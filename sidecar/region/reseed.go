@@ -103,7 +103,7 @@ func (r *Region) heal(ctx context.Context, db *pgserver.Server, member *cluster.
 	}
 }
 
-// retryAfter returns the wait after so many failed loads.
+// retryAfter returns the wait after the given number of failed loads.
 func retryAfter(failures int, urgent bool) time.Duration {
 	wait := min((healRetry/2)<<min(failures, 20), healRetryMax)
 	if urgent {
@@ -141,8 +141,8 @@ func (r *Region) tidyUp(ctx context.Context, db *pgserver.Server) bool {
 	}
 }
 
-// askedInVain says why the copy that an operator asked for is not loaded; "" if it is, or nobody
-// did. Where replay has stopped, that is told with the reason of the stop. The caller holds mu.
+// askedInVain says why the copy that an operator asked for is not loaded; "" if it is, or if nobody asked. Where
+// replay has stopped, the failure is reported with the reason of the stop. The caller holds mu.
 func (r *Region) askedInVain() string {
 	if !r.database.seedAsked && r.database.lowLevel == 0 || r.database.seedFailed == "" {
 		return ""
@@ -150,8 +150,8 @@ func (r *Region) askedInVain() string {
 	return "the copy of another region that was asked for cannot be loaded, retrying: " + r.database.seedFailed
 }
 
-// healDue returns the image to load now. If there is none, it returns nil and, where
-// there is one, the reason.
+// healDue returns the image to load now. If there is none, it returns nil and, if a stop of replay has to wait,
+// the reason.
 func (r *Region) healDue(now time.Time, urgent bool) (wanted *shard.WantedImage, why string) {
 	base := r.main.Group().Status().Base
 	r.mu.Lock()
@@ -252,7 +252,7 @@ func (r *Region) fetchImage(ctx context.Context, db *pgserver.Server, member *cl
 		err = r.shards.Relieve(loading)
 	}
 	if err == nil {
-		// Replay is between two attempts here, and makes no further one.
+		// Replay is between two attempts here, and makes no further attempt.
 		kept, err = wanted.Claim(loading)
 	}
 	switch {
@@ -334,8 +334,8 @@ func (r *Region) AskSeeding() (string, error) {
 	return "loading an image of another region; it replaces the database when it is complete, and reads go on until then", nil
 }
 
-// cannotSeed says why this region stays without a working database; "": it does not, or has not
-// tried yet. The caller holds mu.
+// cannotSeed says why this region stays without a working database. text is empty if the region has one, or has
+// not tried yet. The caller holds mu.
 func (r *Region) cannotSeed() (text, fix string) {
 	switch {
 	case r.shards.AnyStopped() && r.database.seedFailed != "":
@@ -375,7 +375,7 @@ func (r *Region) Open(ctx context.Context) (*snapshot.Exported, error) {
 	return nil, errors.New("this region's database is changing roles: try again")
 }
 
-// newExporter needs the connection's databases, and main's session.
+// newExporter returns the connection's exporter of images. It needs the connection's databases, and main's session.
 func (c *connection) newExporter() *export.Exporter {
 	r := c.region
 	return export.New(export.Config{

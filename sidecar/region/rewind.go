@@ -187,7 +187,7 @@ func (c *connection) collectIn(ctx context.Context, conn *pgx.Conn, d *database.
 	if err := conn.QueryRow(ctx, "SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = $1", slot).Scan(&from); err != nil {
 		return nil, 0, fmt.Errorf("read the replication slot's position: %w", err)
 	}
-	var of *shard.Shard // the one whose commit is being received
+	var of *shard.Shard // the shard whose commit is being received
 	found := &rewind.Collector{BytesMax: int64(c.cfg.Rewind.BytesMax), Judge: func(b capture.Begin) (string, bool) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -207,7 +207,7 @@ func (c *connection) collectIn(ctx context.Context, conn *pgx.Conn, d *database.
 		return h.EndLSN <= of.Account().Repaired || of.Account().Own.Matches(h)
 	}}
 	replayed := found.Replayed
-	if db != 0 { // all of it is in main's log
+	if db != 0 { // all commits of a further database are in main's log
 		replayed = func(string, bool) { found.Replayed("", false) }
 	}
 	for busy := time.Now(); ; {
@@ -229,8 +229,8 @@ func (c *connection) collectIn(ctx context.Context, conn *pgx.Conn, d *database.
 		err = &replay.UnfitError{Why: err.Error()}
 	}
 	if n := len(found.Commits); err == nil && n > 0 && !d.IsFirst() {
-		// The first database is repaired last. If that was interrupted, this one has had its repair on top of the same
-		// commits. To undo them once more only copies their rows again.
+		// The first database is repaired last. If that was interrupted, this database has had its repair on top of the
+		// same commits. To undo them once more only copies their rows again.
 		var repaired entry.LSN
 		repaired, err = catalog.ReadRepaired(ctx, conn, c.main.Name(), uint64(c.region.database.incarnation))
 		found.Followed = found.Followed && found.Commits[n-1].Header.EndLSN > repaired
@@ -352,7 +352,7 @@ type discardedFiles struct {
 	at   time.Time // when the directory was read
 }
 
-// newest returns that file, as of a second ago at least; empty if there is none.
+// newest returns the path of the newest file, or "" if there is none. The result is cached for a second.
 func (d *discardedFiles) newest(dataDir string) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -15,7 +15,7 @@ type Routes struct {
 	confirmations *pgserver.SharedConn
 }
 
-// Routes returns those of all shards.
+// Routes returns the routes of all shards.
 func (r *Region) Routes() Routes { return Routes{r, pgserver.NewSharedConn()} }
 
 // Names implements routing.Shards.

@@ -25,8 +25,8 @@ import (
 
 const (
 	sampleInterval = 100 * time.Millisecond // while nothing waits for a sample
-	drawsEvery     = 20 * time.Millisecond  // interval between checks for nextval calls where the region does not lead; a COMMIT there waits for the next
-	sampleRetry    = 10 * time.Millisecond  // after a failed sample, because commits wait for the next one
+	drawsEvery     = 20 * time.Millisecond  // interval between checks for nextval calls where the region does not lead; a COMMIT there waits for the next check
+	sampleRetry    = 10 * time.Millisecond  // the pause after a failed sample; it is short because commits wait for the next sample
 	// drawsLast is how long a database whose sequences have moved is sampled for every position, also if the WAL would
 	// tell that there is no need.
 	drawsLast = 3 * time.Second
@@ -35,15 +35,15 @@ const (
 // marker covers the positions of the WAL by samples of one database's sequences. One goroutine uses it.
 //
 // The vetting reads the WAL before each confirmation, and reports in which further databases a sequence has moved. So
-// these are sampled only then, and a commit costs nothing in the databases that rest.
+// these databases are sampled only then, and a commit costs nothing in the databases that rest.
 type marker struct {
 	conn     *connection
 	region   *Region
 	database *database.Database
 
-	session  *pgx.Conn    // of the last round
-	told     *shard.Scope // of the last sample; nil: the next one reads all sequences
-	need     wal.Need     // of the last sample
+	session  *pgx.Conn    // the connection of the last round
+	told     *shard.Scope // the scope of the last sample; nil: the next sample reads all sequences
+	need     wal.Need     // what the last sample needed of the WAL
 	sampled  time.Time
 	searched time.Time // when endDraws last ran
 	moved    time.Time // when a sample of this leader last had work
@@ -51,13 +51,13 @@ type marker struct {
 	sampling pgserver.PeriodicCheck
 }
 
-// round is one sample, with what the region was when it began.
+// round is one sample, with the region's state when the sample began.
 type round struct {
-	upTo    uint64 // the arrival
+	upTo    uint64 // the arrival that the sample covers
 	scope   shard.Scope
-	asked   bool // a position or a step waits for it
+	asked   bool // a position or a step waits for the sample
 	sample  sequence.Sample
-	visible []uint64 // of the commits with DDL
+	visible []uint64 // the commits with DDL that have become visible
 	some    bool     // the database has sequences
 }
 
@@ -93,7 +93,7 @@ func (c *connection) sampleSequences(ctx context.Context, d *database.Database) 
 	}
 }
 
-// directory needs mu held, as does coverage.
+// directory returns the directory of the marker's database. The caller holds mu, also for coverage.
 func (m *marker) directory() shard.Directory { return m.region.shards.DirectoryOf(m.database.ID) }
 
 func (m *marker) coverage() *ledger.Coverage { return m.region.ledger.Coverage(m.database.ID) }
@@ -157,7 +157,7 @@ func (m *marker) take(ctx context.Context, sampler *sequence.Sampler, r *round) 
 	if sc.Tracker == nil && leads { // deposed a moment ago
 		return false, 0, nil
 	}
-	// Only the first sample for an arrival can do with what was read for the roles.
+	// Only the first sample for an arrival can reuse the WAL that was read for the roles.
 	m.need = wal.Need{Tail: &m.conn.wal, Arrival: r.upTo, Now: !r.asked || r.upTo == m.need.Arrival || len(ddl) > 0}
 	err := m.sample(ctx, sampler, r, ddl)
 	if fatal := m.sampling.Outcome(sampler, err); err != nil {
@@ -183,7 +183,7 @@ func (m *marker) take(ctx context.Context, sampler *sequence.Sampler, r *round) 
 	return true, 0, nil
 }
 
-// endDraws ends the sessions that have drawn from sequences which another region leads, because that one hands out the same values.
+// endDraws ends the sessions that have drawn from sequences which another region leads, because that region hands out the same values.
 func (m *marker) endDraws(ctx context.Context, elsewhere catalog.Schemas) error {
 	ended, err := catalog.EndDraws(ctx, m.session, elsewhere)
 	m.region.noteDraws(m.database.Log, ended)
@@ -192,13 +192,14 @@ func (m *marker) endDraws(ctx context.Context, elsewhere catalog.Schemas) error 
 }
 
 // mayShowDraw reports whether a sequence that another region leads may have moved. A COMMIT that has only drawn waits because
-// of the sequence's WAL record, which precedes its own. So a sample has that move before the COMMIT can be confirmed.
+// of the sequence's WAL record, which precedes the COMMIT's record. So a sample has that move before the COMMIT can be
+// confirmed.
 func mayShowDraw(sample sequence.Sample, elsewhere catalog.Schemas) bool {
 	return sample.Unknown || slices.ContainsFunc(sample.States, func(s sequence.State) bool { return elsewhere.Has(s.Schema) })
 }
 
-// sample also finds out which of the transactions that changed the schema have a known outcome, because a new or renamed
-// sequence is visible only after its COMMIT is released.
+// sample reads the sequences. It also finds out which of the transactions that changed the schema have a known outcome,
+// because a new or renamed sequence is visible only after its COMMIT is released.
 func (m *marker) sample(ctx context.Context, sampler *sequence.Sampler, r *round, ddl []uint64) (err error) {
 	if len(ddl) > 0 {
 		if r.visible, err = sampler.Visible(ctx, ddl); err != nil {
@@ -273,7 +274,7 @@ func (m *marker) mark(ctx context.Context, r *round) error {
 	return nil
 }
 
-// restIfCovered lets positions be confirmed without samples, unless the next ones need them too. The caller holds mu.
+// restIfCovered lets positions be confirmed without samples, unless the next positions need samples too. The caller holds mu.
 func (m *marker) restIfCovered(r *round, goesOn bool) {
 	c := m.coverage()
 	c.DDL = slices.DeleteFunc(c.DDL, func(xid uint64) bool { return slices.Contains(r.visible, xid) })
@@ -337,8 +338,8 @@ const (
 	marksFirstWithin = 10 * time.Second
 )
 
-// mayPassMarks reports whether a payload that has just arrived is such a commit. A position between two commits does not count,
-// because no commit has waited for its sample. The caller holds mu.
+// mayPassMarks reports whether a payload that has just arrived is a commit that may have taken many values. A position between
+// two commits does not count, because no commit has waited for its sample. The caller holds mu.
 func (r *Region) mayPassMarks(p *entry.Payload) bool {
 	if !p.Type.IsCommit() {
 		return false
@@ -351,7 +352,7 @@ func (r *Region) mayPassMarks(p *entry.Payload) bool {
 // awaitMarksProposed returns when the marks for the last arrival are on their way, or when the term or the sampling has paused.
 func (r *Region) awaitMarksProposed(ctx context.Context, s *shard.Shard, term paxosgroup.Ballot, db entry.Database) {
 	r.mu.Lock()
-	if db != entry.FirstDatabase && r.databases().WithID(db) != nil { // it rests until the vetting has found a draw
+	if db != entry.FirstDatabase && r.databases().WithID(db) != nil { // a further database rests until the vetting has found a draw
 		r.ledger.CoverLast(db)
 		r.mu.Notify()
 	}

@@ -23,7 +23,7 @@ import (
 const (
 	besideWithin = time.Second            // how long writers may wait for the end of others' transactions
 	besideLook   = 250 * time.Millisecond // how often to look for long transactions
-	besideAgain  = 3 * time.Second        // after an attempt that took too long
+	besideAgain  = 3 * time.Second        // the pause after an attempt that took too long
 )
 
 // setUpBeside calls setUp, which closes the database to clients, when their transactions are
@@ -61,7 +61,7 @@ func (r *Region) setUpBeside(ctx context.Context, conn *pgx.Conn, setUp func() e
 
 // awaitShort returns when no client's transaction that has written is old.
 func (r *Region) awaitShort(ctx context.Context, conn *pgx.Conn) error {
-	var logged int32 // the session
+	var logged int32 // the session that was logged last
 	for {
 		k, err := pgserver.OldestWriter(ctx, conn, besideWithin)
 		if err != nil {
@@ -257,7 +257,7 @@ func (r *Region) adopts(member *cluster.Member) bool {
 }
 
 // found records that the region has its databases. The region with which a cluster begins first takes over the
-// other databases of its server. The others get them with their first image.
+// other databases of its server. The other regions get them with their first image.
 func (r *Region) found(ctx context.Context, db *pgserver.Server, first *pgx.Conn, member *cluster.Member, inc paxosgroup.Incarnation) error {
 	id, _ := member.Current()
 	if !r.adopts(member) {

@@ -16,11 +16,11 @@ import (
 	"quorate/sidecar/status/health"
 )
 
-// Examined is what the shard knows about its region when somebody examines that.
+// Examined is what the shard knows about its region when somebody examines the region.
 type Examined struct {
 	Findings        []*diagnosispb.Finding // the problems in HEALTH, each with its fix
-	ReplicationSlot string                 // of its database; empty: none yet
-	LogLevel        int                    // that its database knows; 0: not known
+	ReplicationSlot string                 // the name of its database's slot; empty if there is none yet
+	LogLevel        int                    // the level that its database knows; 0 if it is not known
 	LogBytes        int64                  // size of the log on disk
 	Silent          bool                   // the log is full, and the region does not vote
 }

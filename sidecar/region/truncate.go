@@ -77,7 +77,7 @@ func (c *connection) endWriter(ctx context.Context, conn *pgx.Conn, k *pgserver.
 func (c *connection) truncateLogs(ctx context.Context) error {
 	var told string
 	var blocker int32
-	var redelivered entry.LSN // from the previous check: by now it is certainly on the server's disk
+	var redelivered entry.LSN // the position of the previous check, which by now is certainly on the server's disk
 	var landmark entry.LSN
 	reading := pgserver.PeriodicCheck{What: "read up to where PostgreSQL has flushed", Log: c.log}
 	var pressed bool // a log exceeds its budget, and is kept for commits that the server could send again

@@ -123,7 +123,7 @@ func (c *connection) blameWriter(ctx context.Context, xid uint64, why string) <-
 const endOversizedWithin = 10 * time.Second
 
 // endOversized ends the running transactions for which the log has no room, until ctx ends. It waits for no
-// periodic check, because one that commits first costs this region its database.
+// periodic check, because such a transaction, if it commits first, costs this region its database.
 func (c *connection) endOversized(ctx context.Context) error {
 	for {
 		select {

@@ -27,11 +27,11 @@ import (
 // A sidecar confirms no commit until it has brought the database to its version. What it runs until
 // then must not wait for a COMMIT.
 
-// endBlockerWithin bounds one attempt to end what is in the way.
+// endBlockerWithin bounds one attempt to end a session that is in the way.
 const endBlockerWithin = 30 * time.Second
 
-// errClosedForUpgrade ends a connection that has closed the database while it began. The next one
-// finds the database closed, and keeps it so until the commits in it are decided.
+// errClosedForUpgrade ends a connection that has closed the database while it began. The next connection finds the
+// database closed, and keeps it so until the commits in it are decided.
 var errClosedForUpgrade = errors.New("the database was closed to clients, because a waiting COMMIT held up the start")
 
 // upgrade brings what is installed in the database to this version.
@@ -53,9 +53,9 @@ func (c *connection) pastBlockers(ctx context.Context, step func(context.Context
 	return err
 }
 
-// endBlockers ends the sessions whose locks conn waits for, and shows them in HEALTH. A session that
-// waits in COMMIT is ended at once, after the database was closed to clients. Any other is ended
-// after as long as readers may hold up replay. stop reports whether the database may have been closed.
+// endBlockers ends the sessions whose locks conn waits for, and shows them in HEALTH. A session that waits in
+// COMMIT is ended at once, after the database was closed to clients. Any other session is ended after as long as
+// readers may hold up replay. stop reports whether the database may have been closed.
 func (r *Region) endBlockers(ctx context.Context, db *pgserver.Server, conn *pgx.Conn) (stop func() (closed bool)) {
 	begun, closed := time.Now(), false
 	connect := func(ctx context.Context) (*pgx.Conn, error) { return db.ConnectToServer(ctx, purpose.Upgrade) }
@@ -202,8 +202,8 @@ func (c *connection) applyLevel(ctx context.Context, conn *pgx.Conn, content []b
 	return nil
 }
 
-// The installation raises a database below catalog.LevelMin. Package upgrade decides whether it may, and whether
-// the database differs from the leader's.
+// The installation raises a database below catalog.LevelMin. Package upgrade decides whether it may do so, and
+// whether the database differs from the leader's.
 
 // unfitForLevel is the Unfit of a region whose database was below the log level of its cluster.
 const unfitForLevel = "its database had a lower log level than the leader's, and may have other values"
@@ -228,7 +228,7 @@ func (r *Region) prepareRaise(ctx context.Context, db *pgserver.Server, conn *pg
 	})
 }
 
-// applyRaise makes a database count as differing if only it was below the level. It reports whether that is still undecided.
+// applyRaise makes a database count as differing if it alone was below the level. It reports whether that is still undecided.
 func (r *Region) applyRaise(member *cluster.Member, inc paxosgroup.Incarnation) (undecided bool) {
 	id, _ := member.Current()
 	concerned := id.Raise != nil && id.Raise.Incarnation == inc

@@ -20,7 +20,7 @@ import (
 	"quorate/tracing/wait"
 )
 
-// This file tells package wait what keeps this region's commits waiting.
+// The functions below tell package wait what keeps this region's commits waiting.
 
 // stampsOf begins the stamps of a commit that capture has received completely.
 func stampsOf(times capture.Times, h entry.Header) *shard.Stamps {

@@ -22,19 +22,19 @@ import (
 	"quorate/tick"
 )
 
-// How often the watchdog checks that the server answers, and that it still meets the
+// These intervals say how often the watchdog checks that the server answers, and that it still meets the
 // requirements for the guarantees.
 const (
 	watchInterval = tick.Idle
 	checkEvery    = 10 * time.Second
-	// commitsEvery is how often, while clients commit, it checks only that COMMIT still waits.
+	// commitsEvery is how often, while clients commit, the watchdog checks only that COMMIT still waits.
 	commitsEvery = 50 * time.Millisecond
 )
 
 const (
 	// silentWithin is how long the server may show no sign of life.
 	silentWithin = 2 * time.Second
-	// answerWithin is how long it may take to answer in any case.
+	// answerWithin is how long the server may take to answer in any case.
 	answerWithin = time.Minute
 )
 
@@ -137,15 +137,15 @@ func (w *watchdog) noteReload(seen observation) {
 
 // observation is the server's state in one round.
 type observation struct {
-	start       time.Time // of the postmaster
-	loadedAt    time.Time // of its configuration
-	standbys    int       // others with the sidecar's name
+	start       time.Time // when the postmaster started
+	loadedAt    time.Time // when the server last loaded its configuration
+	standbys    int       // the number of other standbys with the sidecar's name
 	publication string
 	synchronous bool // synchronous_standby_names names the sidecar
-	proved      bool // a test commit had been seen to wait before that was read
+	proved      bool // a test commit had been seen to wait before the setting was read
 }
 
-// askState has all questions that are asked twice a second. It reads the list of sessions once, and calls the
+// askState is the query that the watchdog runs twice a second. It reads the list of sessions once, and calls the
 // functions behind PostgreSQL's views, whose joins would take most of its time.
 const askState = `SELECT pg_postmaster_start_time(), pg_conf_load_time(), pg_current_wal_flush_lsn()::text, current_setting('synchronous_standby_names'), a.*, d.*,
 		ARRAY(SELECT x FROM unnest($4::int8[]) x WHERE pg_visible_in_snapshot(x::text::xid8, quorate.own_snapshot())),
@@ -213,7 +213,7 @@ func (w *watchdog) stopWrites(ctx context.Context, fault error) error {
 	return errors.Join(fault, w.conn.shards.CloseAll(ctx, w.conn.watch))
 }
 
-// checkSynchronous takes the results of observe.
+// checkSynchronous returns an error if the results of observe show that synchronous_standby_names was changed.
 func (w *watchdog) checkSynchronous(seen observation, err error) error {
 	_, foreign := errors.AsType[*catalog.ForeignStandbysError](err)
 	if foreign || err == nil && seen.proved && !seen.synchronous {
@@ -230,7 +230,8 @@ func (w *watchdog) checkPublication(seen observation) error {
 	return nil
 }
 
-// checkStandbys needs two rounds: the first may see one of our own streams that is starting or ending.
+// checkStandbys returns an error if another standby has the sidecar's name. It needs two rounds, because the first may see one of
+// the sidecar's own streams that is starting or ending.
 func (w *watchdog) checkStandbys(seen observation) error {
 	again := w.suspected && seen.standbys > 0
 	w.suspected = seen.standbys > 0
@@ -263,7 +264,7 @@ func (w *watchdog) checkSettings(ctx context.Context) error {
 	return nil
 }
 
-// watchCommits returns when the next look is due: at the tick or, while clients commit, as soon as
+// watchCommits returns when the next round is due: at the tick or, while clients commit, as soon as
 // synchronous_standby_names is found changed.
 func (c *connection) watchCommits(ctx context.Context) error {
 	round, cancel := context.WithTimeout(ctx, tick.Until(watchInterval))
@@ -288,11 +289,10 @@ func (c *connection) watchCommits(ctx context.Context) error {
 	}
 }
 
-// whileAlive returns a context for a query of the watchdog. It ends when the server has shown
-// no sign of life for silent: no answer, no transaction of a client, and no work on the query.
-// Where hundreds of processes, its own or others, keep the processors busy, a query can take
-// much longer than that. To take the leadership away would end the clients' sessions, and
-// only add the work of their new ones.
+// whileAlive returns a context for a query of the watchdog. It ends when the server has shown no sign of life for
+// silent: no answer, no transaction of a client, and no work on the query. Where hundreds of processes, its own or
+// others, keep the processors busy, a query can take much longer than silent. To take the leadership away would
+// end the clients' sessions, and only add the work of their new ones.
 func (c *connection) whileAlive(ctx context.Context, silent time.Duration) (context.Context, context.CancelFunc) {
 	process, seen := pgserver.ProcessOf(c.watch.PgConn().PID()), time.Now()
 	return pgserver.WhileAlive(ctx, silent, answerWithin, func() bool {
@@ -321,7 +321,7 @@ type risks struct {
 	login    []health.Problem
 }
 
-// checkOptions are those for a region in service: guard sees to the other databases.
+// checkOptions returns the options for a region in service, in which guardOtherDatabases checks the other databases.
 func (c *connection) checkOptions() preflight.CheckOptions {
 	return preflight.CheckOptions{ReplicationSlot: c.region.incarnationName(), Guarded: true, InService: true}
 }
@@ -344,7 +344,7 @@ func (c *connection) checkServer(ctx context.Context) error {
 	return nil
 }
 
-// unfitBy returns the problems that have an effect, or a worse one, as an error.
+// unfitBy returns an error with the problems whose effect is least or worse.
 func unfitBy(problems []preflight.Problem, least preflight.Effect) error {
 	var errs []error
 	for _, p := range problems {
@@ -355,7 +355,7 @@ func unfitBy(problems []preflight.Problem, least preflight.Effect) error {
 	return errors.Join(errs...)
 }
 
-// noteProblems shows in HEALTH those problems of the server that belong there. None of them stops the region.
+// noteProblems shows in HEALTH the server's problems that belong there. None of them stops the region.
 func (c *connection) noteProblems(problems []preflight.Problem) {
 	var found []health.Problem
 	var notWaiting string
