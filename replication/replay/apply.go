@@ -20,8 +20,8 @@ type Transaction struct {
 	// Fragments yields the bodies that preceded a Commit, in order. It may be called
 	// more than once, and the body passed to yield may be reused after yield returns.
 	Fragments func(yield func(body []byte) error) error
-	// Begun has been given the first of those bodies, and Rest are the others; nil: no session has. Such a
-	// transaction is the only one of its batch.
+	// Begun is the session that has been given the first of these bodies, and Rest has the remaining bodies. Begun is
+	// nil if no session has any. A transaction with Begun is the only one of its batch.
 	Begun *Running
 	Rest  []Body
 }
@@ -151,7 +151,7 @@ func (s *Session) reconnect(ctx context.Context) error {
 	return s.standsWhereItWas(progress)
 }
 
-// standsWhereItWas checks the progress that a new connection has read, and closes that if it is another.
+// standsWhereItWas checks the progress that a new connection has read, and closes the connection if the progress is unexpected.
 func (s *Session) standsWhereItWas(progress uint64) error {
 	// From PostgreSQL 16 on a rollback moves the origin to the position that the session has last set.
 	// That is a slot which was applied and wrote nothing.
@@ -270,7 +270,7 @@ func (s *Session) try(ctx context.Context, batch []Transaction, force bool) (boo
 		return false, err
 	}
 	if a.changedSchema {
-		defer s.abandonSchemaChanges(nil) // that have begun during this batch
+		defer s.abandonSchemaChanges(nil) // abandon the schema changes that have begun during this batch
 	}
 	return s.commit(ctx, &batch[len(batch)-1], force)
 }
@@ -349,7 +349,7 @@ type applier struct {
 	params   [][]byte
 	key      []byte
 	buf      []byte
-	copied   [2][]byte // rows for COPY: one before last, which can be used again, and last
+	copied   [2][]byte // two buffers of rows for COPY: the one before last, which can be reused, and the last
 	arena    []byte    // values of runs that must outlive their body
 	volatile bool      // bodies are reused
 	large    bool      // the present row is too large for a run
@@ -357,16 +357,16 @@ type applier struct {
 	nulls    []int
 	row      []entry.Value
 	lifts    lifts
-	touched  *touched // of a Repair; nil in ordinary replay
+	touched  *touched // the rows that a Repair restores; nil in ordinary replay
 
 	ordering      ordering
 	prefetching   prefetching
 	unpublishing  unpublishing
-	admit         func(*entry.Change) error // of a Running, which asks about all but rows; otherwise nil
-	guessed       *guessed                  // of a Running; nil: the last change was no guess
-	changedSchema bool                      // in this batch
-	lockLists     int                       // read in this batch: see lockListsMax
-	snapshotSlots []uint64                  // of this batch that have the leader's snapshot
+	admit         func(*entry.Change) error // in a Running, checks every change that is not a row; otherwise nil
+	guessed       *guessed                  // in a Running; nil if the last change was no guess
+	changedSchema bool                      // this batch has changed the schema
+	lockLists     int                       // how many lists of locks this batch has read: see lockListsMax
+	snapshotSlots []uint64                  // the slots of this batch that have the leader's snapshot
 
 	tx      *Transaction
 	bodies  int           // number of bodies of tx begun so far
@@ -569,7 +569,7 @@ func (a *applier) sendRun(t *target) error {
 // sendPlain sends inserts, or changes of rows that are found by a key.
 func (a *applier) sendPlain(r *run) error { return a.sendExpecting(r, r.rows) }
 
-// sendExpecting is sendPlain for a statement that must change so many rows.
+// sendExpecting is sendPlain for a statement that must change the given number of rows.
 func (a *applier) sendExpecting(r *run, rows int) error {
 	a.prefetchFor(r)
 	p, t := r.plan, r.plan.target

@@ -24,7 +24,7 @@ const (
 	watchElse      = 200 * time.Millisecond
 )
 
-// blockerHolds is how long a session counts as blocking replay after it was seen to: between
+// blockerHolds is how long a session counts as blocking replay after it was last seen blocking, because between
 // two attempts replay waits for nothing.
 const blockerHolds = 3 * time.Second
 
@@ -169,23 +169,23 @@ func (s *Session) beginStep() (end func()) {
 	return func() { s.stepBegun.Store(nil) }
 }
 
-// spent knows on which tables replay has spent its time of late. Answers do not tell, because the
-// server sends those of many statements at once. So watchBlockers looks now and then what runs.
+// spent tracks on which tables replay has recently spent its time. Answers do not tell, because the server sends
+// the answers of many statements at once. So watchBlockers samples the running statement now and then.
 type spent struct {
 	mu     sync.Mutex
 	tables map[string]moment
 
-	seen, reading moment // all the time that was looked at, and that in which replay has waited for a page
+	seen, reading moment // all the sampled time, and the part of it in which replay waited for a page
 }
 
-// moment is a sum in which older times count less, as it was when the last one was added.
+// moment is a decaying sum of durations, as it was when the last duration was added.
 type moment struct {
 	sum time.Duration
 	at  time.Time
 }
 
 const (
-	spentOver     = 10 * time.Second // after which a time counts by a third
+	spentOver     = 10 * time.Second // the age at which a duration counts by about a third
 	spentOnTables = 100
 )
 
@@ -241,7 +241,7 @@ func (s *Session) Slowest() (table string, part float64) { return s.spent.most(t
 // tableOf finds the table in a statement of a plan: columns have no such prefix.
 var tableOf = regexp.MustCompile(`"(?:[^"]|"")+"\."(?:[^"]|"")+"`)
 
-// noteRunning counts the time since the last look for the table of the statement that runs, and for the disk if that waits for a page.
+// noteRunning counts the time since the last look for the table of the statement that runs, and for the disk if that statement waits for a page.
 func (s *Session) noteRunning(ctx context.Context, took time.Duration) error {
 	conn, err := s.adminConn(ctx)
 	if err != nil {

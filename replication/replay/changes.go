@@ -177,7 +177,7 @@ func (a *applier) update(p *plan, c *entry.Change) error {
 			}
 		}
 	}
-	sent := 0 // columns of the rest
+	sent := 0 // how many columns beside the key were sent
 	for _, k := range p.rest {
 		if c.New[p.cols[k].source].Kind != entry.Unchanged {
 			sent++
@@ -234,7 +234,7 @@ func (a *applier) update(p *plan, c *entry.Change) error {
 	return a.pl.exec(p.updateSomeStatement(a.set, a.nulls), a.params, want)
 }
 
-// keyOf returns the values of a row's key, until the next call: all that are written if p is whole.
+// keyOf returns the values of a row's key, which are valid until the next call. If p is whole, the key has all written columns.
 func (a *applier) keyOf(p *plan, vals []entry.Value) []entry.Value {
 	a.row = a.row[:0]
 	for _, k := range p.key {
@@ -243,8 +243,7 @@ func (a *applier) keyOf(p *plan, vals []entry.Value) []entry.Value {
 	return a.row
 }
 
-// identify makes the values of a row's key the parameters of its statement, and notes
-// those that are NULL.
+// identify makes the values of a row's key the parameters of its statement, and notes the columns that are NULL.
 func (a *applier) identify(key []entry.Value) {
 	a.params, a.nulls = a.params[:0], a.nulls[:0]
 	for i := range key {
@@ -375,8 +374,8 @@ func (a *applier) truncate(c *entry.Change) error {
 			a.forgetSerials(t)
 		}
 	}
-	// The leader has emptied every table that refers to these, but the list has only the published ones. It lacks
-	// unlogged tables, and the partitioned tables that own a foreign key.
+	// The leader has emptied every table that refers to these tables, but the list has only the published ones. It
+	// lacks unlogged tables, and the partitioned tables that own a foreign key.
 	return a.pl.query(sql+" CASCADE", nil, expectation{anyRows: true, slot: a.slot, plan: first, want: "to empty"})
 }
 
@@ -425,7 +424,8 @@ func (p *plan) updating(set []int, value func(c int) string, form func(assignmen
 
 // branches divides the rows by the inputs that change in them. The inputs of a column whose value is not in the log come
 // first: unless one of them has changed, the leader has not computed that column, and no change of another input may have
-// it computed here. Of these, those of proved expressions come last, because only they do change without a report.
+// it computed here. Among these inputs, the inputs of proved expressions come last, because only they change without a
+// report.
 func (u assigning) branches() (all []branch) {
 	p := u.plan
 	var written, fixed, ofUnproved, ofProved, ofOthers []int
@@ -466,7 +466,7 @@ func (u assigning) untold(generated *targetColumn) bool {
 	return generated.reported && !slices.ContainsFunc(u.set, func(c int) bool { return u.plan.cols[c].targetColumn == generated })
 }
 
-// feeds reports whether a column is an input of a generated one that passes a test; nil: of any.
+// feeds reports whether a column is an input of a generated column that passes test. A nil test accepts every generated column.
 func (u assigning) feeds(column *targetColumn, test func(generated *targetColumn) bool) bool {
 	for i := range u.plan.target.columns {
 		if g := &u.plan.target.columns[i]; slices.Contains(g.inputs, column.number) && (test == nil || test(g)) {
@@ -501,7 +501,7 @@ func (u assigning) nothing() string {
 	harm := func(c *targetColumn) int {
 		switch {
 		case c.identityAlways && u.plan.ordinary.identity == nil:
-			return 4 // which the server refuses
+			return 4 // the server refuses this assignment
 		case c.generated:
 			return 3
 		case u.feeds(c, u.untold):
@@ -519,9 +519,10 @@ func (u assigning) nothing() string {
 	return name + " = t." + name
 }
 
-// All followers read the same entries, so a transaction that exhausts the memory of one exhausts that of all. A run
-// copies its values twice before they are sent. So a row that would fill a run is sent by itself, and is then in memory
-// only as it was read and as a message to the server. A confined statement has it once more, in its text.
+// All followers read the same entries, so a transaction that exhausts the memory of one follower exhausts the memory of
+// all. A run copies its values twice before they are sent. So a row that would fill a run is sent by itself, and is
+// then in memory only as it was read and as a message to the server. A confined statement has it once more, in its
+// text.
 
 // collectBytes is the size of a row whose copies are freed at once, so that the next row can use their memory.
 const collectBytes = 16 << 20
@@ -542,8 +543,8 @@ func (a *applier) changeLargeRow(p *plan, c *entry.Change, size int) error {
 	return err
 }
 
-// room is no message, but enlarges the connection's buffer by so many bytes. The driver would enlarge it
-// for one parameter after the other, and copy a large value each time.
+// room is no message, but enlarges the connection's buffer by its value in bytes. The driver would enlarge it for
+// one parameter after the other, and copy a large value each time.
 type room int
 
 var _ pgproto3.FrontendMessage = room(0)
@@ -552,9 +553,9 @@ func (n room) Encode(dst []byte) ([]byte, error) { return slices.Grow(dst, int(n
 func (room) Decode([]byte) error                 { return nil }
 func (room) Frontend()                           {}
 
-// reserve precedes a statement that is put into the connection's buffer.
+// reserve enlarges the connection's buffer for a statement's parameters, before the statement is put into it.
 func (pl *pipeline) reserve(params [][]byte) {
-	const overhead = 8 // of a parameter: its length and its format
+	const overhead = 8 // the bytes for a parameter's length and format
 	size := 0
 	for _, p := range params {
 		size += len(p) + overhead

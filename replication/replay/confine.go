@@ -110,7 +110,7 @@ func withNumbers(sql string) string {
 // withValues returns a statement that contains the values of its parameters.
 func withValues(sql string, params [][]byte) []byte {
 	size := len(sql)
-	for _, p := range params { // so that a large value is copied once
+	for _, p := range params { // count the size first, so that a large value is copied once
 		size += len(p) + bytes.Count(p, []byte("'")) + bytes.Count(p, []byte(`\`)) + len(" E''")
 	}
 	out := make([]byte, 0, size)

@@ -24,7 +24,7 @@ type ConflictError struct {
 	// Misfit: the row has other columns or types than its table, so the log may not have what the leader has stored.
 	Misfit bool
 
-	plan *plan // of the statement that has failed; nil if it had none
+	plan *plan // the plan of the statement that has failed; nil if it had none
 }
 
 // Error leaves the key out: errors are logged, and a key is part of a row.

@@ -21,8 +21,8 @@ type Shared struct {
 	holder *Session      // has the connection and its origin, and applies nothing itself
 }
 
-// NewShared returns a Shared that connects when a session first needs it. Of the
-// configuration it uses what concerns the connection.
+// NewShared returns a Shared that connects when a session first needs it. It uses only the fields of the
+// configuration that concern the connection.
 func NewShared(cfg Config) (*Shared, error) {
 	if err := cfg.setDefaults(); err != nil {
 		return nil, fmt.Errorf("replay: %w", err)
@@ -58,7 +58,7 @@ func (c *Shared) takeFree(ctx context.Context, s *Session) (took bool, err error
 	}
 }
 
-// use gives the connection to a session that has the turn, which ends after an error.
+// use gives the connection to a session that has the turn. The turn ends after an error.
 func (c *Shared) use(ctx context.Context, s *Session) error {
 	err := c.lend(ctx, s)
 	if err != nil {
@@ -173,8 +173,8 @@ func (s *Session) committedBeforeLoss(ctx context.Context, last uint64) (bool, e
 }
 
 // Renew replaces the connection that applies if the server has ended it between two batches, because the database may be
-// closed to new ones when it is needed. It closes the second connection while no batch takes long. It does nothing during
-// a batch, or with a Shared.
+// closed to new connections when one is needed. It closes the second connection while no batch takes long. It does
+// nothing during a batch, or with a Shared.
 func (s *Session) Renew(ctx context.Context) error {
 	if s.cfg.Shared != nil || !s.mu.TryLock() {
 		return nil
@@ -195,17 +195,17 @@ func (s *Session) Renew(ctx context.Context) error {
 	return nil
 }
 
-// A backend compiles the function of a trigger once for each table on which it fires, and
-// keeps the result and its plans until it exits, also after the table is dropped. Each table
-// has the trigger of the fence, and each change of the catalogs makes the backend go through
-// all its plans. So a schema change would cost more with every table that replay has ever
-// written. A connection that has written tablesMax tables is replaced before the next one.
+// A backend compiles the function of a trigger once for each table on which it fires, and keeps the result and its
+// plans until it exits, also after the table is dropped. Each table has the trigger of the fence, and each change
+// of the catalogs makes the backend go through all its plans. So a schema change would cost more with every table
+// that replay has ever written. A connection that has written tablesMax tables is replaced before the next schema
+// change.
 const tablesMax = 64
 
 const tablesKey = "replay.tables"
 
-// tablesOf returns the oids of the tables that a connection has written. The set belongs to
-// the connection, because the sessions of several shards may share that.
+// tablesOf returns the oids of the tables that a connection has written. The set belongs to the connection,
+// because the sessions of several shards may share a connection.
 func tablesOf(conn *pgx.Conn) map[uint32]bool {
 	data := conn.PgConn().CustomData()
 	if data[tablesKey] == nil {

@@ -14,18 +14,15 @@ import (
 	"quorate/replication/typinput"
 )
 
-// The region that wrote the rows has validated them and run its triggers, and the rows
-// that these wrote are replicated as well. Here a constraint may decide differently,
-// because it compares with now() or reads a table that is filled later, and a trigger
-// would write its rows twice. So both are disabled where they would have an effect,
-// with changes to the catalog within the replaying transaction, which are undone before
-// it commits. No other session sees them, and a crash or an error leaves nothing
-// behind.
+// The region that wrote the rows has validated them and run its triggers, and the rows that the triggers wrote are
+// replicated as well. Here a constraint may decide differently, because it compares with now() or reads a table
+// that is filled later, and a trigger would write its rows twice. So both are disabled where they would have an
+// effect, with changes to the catalog within the replaying transaction, which are undone before it commits. No
+// other session sees them, and a crash or an error leaves nothing behind.
 //
-// VACUUM changes the row of a table in pg_class in place. Since the minor releases of
-// November 2024 it waits for transactions that have changed that row. In earlier
-// releases its update could be lost, and with it relfrozenxid, so there VACUUM is kept
-// off the table.
+// VACUUM changes the row of a table in pg_class in place. Since the minor releases of November 2024 it waits for
+// transactions that have changed that row. In earlier releases its update could be lost, and with it relfrozenxid,
+// so there VACUUM is kept off the table.
 
 // liftedFor is how long the constraints of a table stay disabled in replay after one
 // has refused a row of the log. Each later refusal costs a repeated batch.
@@ -88,7 +85,7 @@ func (a *applier) lift(t *target) error {
 	return a.trustXML(t.oid)
 }
 
-// liftNotNull disables those NOT NULL constraints of a relation that are not valid, which PostgreSQL has from version 18 on.
+// liftNotNull disables the NOT NULL constraints of a relation that are not valid, which PostgreSQL has from version 18 on.
 // Older rows may violate them. It returns the statements that undo this.
 func (a *applier) liftNotNull(relation uint32) ([]string, error) {
 	if pgversion.Major(a.s.conn.PgConn().ParameterStatus("server_version")) < 18 {
@@ -289,7 +286,7 @@ const wantSchemaChange = "the schema change to apply"
 // hollow is a table that appears empty.
 type hollow struct {
 	oid           uint32
-	file, instead uint32 // the table's own relfilenode, and that of the empty table
+	file, instead uint32 // the relfilenodes of the table itself and of the empty table
 	empty         string // name of the empty table
 	indexes       int
 }
@@ -352,9 +349,9 @@ func (f *fallbackState) enableHollow(r refusal) {
 	f.hollows[r.conflict.Slot] = true
 }
 
-// hollowOut makes the tables appear empty whose rows a command may check: those that it
-// changes, with all that inherit from them, those with a column of a changed domain, and
-// those that refer to a table whose rows follow.
+// hollowOut makes the tables appear empty whose rows a command may check: the tables that it changes, with all
+// their children, the tables with a column of a changed domain, and the tables that refer to a table whose rows
+// follow.
 func (a *applier) hollowOut(e *effects) ([]hollow, error) {
 	var tables, types []string
 	for _, o := range e.Objects {

@@ -29,7 +29,7 @@ type contentsPart struct {
 	Filled  bool     `json:"filled"` // with last: the relation is filled, possibly with no rows
 	Online  bool     `json:"online"` // readers are not blocked
 
-	// In version 2 the relation keeps its rows, except those that the first parts name.
+	// In version 2 the relation keeps its rows, except the rows that the first parts name.
 	Key     []keyColumn `json:"key"`     // the part has keys to delete instead of rows
 	Keyless int64       `json:"keyless"` // with first: this many rows have a NULL in their key, and all of them go
 }
@@ -239,7 +239,7 @@ func (b *bare) removeKeys(a *applier, key []keyColumn, keys []byte) error {
 	return b.remove(a, "USING (VALUES "+string(values)+"("+strings.Join(typed, ", ")+")) gone WHERE "+strings.Join(equal, " AND "), rows)
 }
 
-// remove deletes the rows that the clauses select, of which the leader had that many.
+// remove deletes the rows that the clauses select. rows is how many the leader has deleted.
 func (b *bare) remove(a *applier, clauses string, rows int64) error {
 	if rows == 0 {
 		return nil
@@ -270,7 +270,7 @@ func (b *bare) remove(a *applier, clauses string, rows int64) error {
 	return nil
 }
 
-// takeGenerated makes those of some columns ordinary ones that are generated, so that they take the leader's values.
+// takeGenerated makes the generated columns among the given ones ordinary, so that they take the leader's values.
 func (b *bare) takeGenerated(a *applier, columns []string) error {
 	rows, _ := a.s.conn.Query(a.ctx, `UPDATE pg_attribute SET attgenerated = '' WHERE attrelid = $1 AND attgenerated = 's' AND attname::text = ANY ($2)
 		RETURNING format('UPDATE pg_attribute SET attgenerated = ''s'' WHERE attrelid = %s AND attnum = %s', attrelid, attnum)`, b.oid, columns)
@@ -348,8 +348,8 @@ var (
 	valueRows = &rowForm{open: "(", separator: ", ", close: "), ", null: "NULL", value: sqltext.AppendValue}
 )
 
-// ofRecords appends records with that many columns, which follow each other without a
-// separator, as rows, and counts them.
+// ofRecords appends records with the given number of columns, which follow each other without a separator, as
+// rows, and counts them.
 func (f *rowForm) ofRecords(dst, records []byte, columns int) ([]byte, int64, error) {
 	value := []byte{} // AppendValue takes nil for NULL
 	var rows int64
@@ -413,8 +413,8 @@ func recordValue(dst, in []byte) (value, rest []byte, null bool, err error) {
 	}
 }
 
-// load writes rows in the text format of COPY to the table of a plan, and returns their number.
-// COPY cannot run with the rights of the table's owner, so a table that needs these gets INSERTs.
+// load writes rows in the text format of COPY to the table of a plan, and returns their number. COPY cannot run
+// with the rights of the table's owner, so a table that needs these rights gets INSERTs.
 func (a *applier) load(p *plan, rows io.Reader) (int64, error) {
 	if p.target.owner == 0 {
 		if err := a.pl.makeOrdinary(p); err != nil {

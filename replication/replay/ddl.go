@@ -21,7 +21,7 @@ func (a *applier) command(name string, run func(context.Context, *pgx.Conn, []by
 	return a.taggedCommand(name, "", run, content)
 }
 
-// taggedCommand is command for a schema change whose tag is known, which may leave the plans of some tables.
+// taggedCommand is command for a schema change whose tag is known, which may keep the plans of some tables.
 func (a *applier) taggedCommand(name, tag string, run func(context.Context, *pgx.Conn, []byte) error, content []byte) error {
 	if a.touched != nil {
 		// In the log, the command may read rows that are missing here, or change their
@@ -30,7 +30,7 @@ func (a *applier) taggedCommand(name, tag string, run func(context.Context, *pgx
 	}
 	if a.admit == nil && name != verify.Command {
 		a.changedSchema = true
-		a.s.abandonSchemaChanges(nil) // or the command might wait for them
+		a.s.abandonSchemaChanges(nil) // otherwise the command might wait for the schema changes that run ahead
 	}
 	if err := a.beforeCommand(); err != nil {
 		return err
@@ -160,7 +160,7 @@ func (a *applier) settle() error {
 	return a.pl.drain()
 }
 
-// sendMarks sets sequences to their marks, and then moves them past the values that these do not cover.
+// sendMarks sets sequences to their marks, and then moves them past the values that the marks do not cover.
 func (a *applier) sendMarks() error {
 	if len(a.marks) == 0 {
 		return a.sendStored()
@@ -203,11 +203,11 @@ type effects struct {
 	Computed []tableName `json:"computed"`
 	// Empties are tables whose rows follow in separate messages.
 	Empties []tableName `json:"empties"`
-	// Referred are further such tables. The command checks the foreign keys that refer to them, and so needs their rows.
+	// Referred are further tables whose rows follow. The command checks the foreign keys that refer to them, and so needs their rows.
 	Referred []tableName `json:"referred"`
 	// Missing are the values of a new column in rows that existed before it.
 	Missing []missingValue `json:"missing"`
-	// Unset are new columns in which these rows have NULL, although the command has evaluated a default.
+	// Unset are new columns in which the older rows have NULL, although the command has evaluated a default.
 	Unset []missingValue `json:"unset"`
 	// Fills are relations whose rows precede the command, by their oid in the region
 	// that ran it.
@@ -317,7 +317,7 @@ func (a *applier) runSilently(sql string) error {
 // sequence that it changes, until the transaction ends. Types, functions, roles and schemas have no such locks. So only
 // the commands in onRelations keep anything, and only of tables that are selfContained.
 
-// onRelations has the tags of the commands that change nothing but relations, their parts, and what depends on these.
+// onRelations has the tags of the commands that change nothing but relations, their parts, and what depends on them.
 var onRelations = []string{
 	"CREATE TABLE", "ALTER TABLE", "DROP TABLE", "CREATE INDEX", "DROP INDEX",
 	"CREATE SEQUENCE", "ALTER SEQUENCE", "CREATE VIEW", "COMMENT",
@@ -328,8 +328,8 @@ const (
 	// lock counts too, because ALTER SEQUENCE … OWNED BY takes no other on the table.
 	listLocked = `SELECT relation FROM pg_catalog.pg_lock_status() WHERE pid = pg_catalog.pg_backend_pid() AND relation >= 16384 AND mode <> 'RowExclusiveLock'`
 
-	// lockListsMax is how many commands of one batch may keep plans. The list of locks grows with each command,
-	// so to read it for all would make a restore in one transaction quadratic.
+	// lockListsMax is how many commands of one batch may keep plans. The list of locks grows with each command, so to
+	// read it for all commands would make a restore in one transaction quadratic.
 	lockListsMax = 16
 
 	// unusedMax is for how many commands in a row plans are kept while no row needs one. To read the locks that often
@@ -340,7 +340,7 @@ const (
 	firstUserOID = 16384
 )
 
-// mayKeepPlans reports whether it is worth reading the locks after a command with this tag, and counts that.
+// mayKeepPlans reports whether it is worth reading the locks after a command with this tag, and counts the reading.
 func (a *applier) mayKeepPlans(tag string) bool {
 	c := a.s.plans
 	if a.lockLists >= lockListsMax || c.last == nil && c.unused >= unusedMax || !slices.Contains(onRelations, tag) {
@@ -371,8 +371,9 @@ func (c *planCache) untouched(locked [][][]byte) map[*target]bool {
 	return kept
 }
 
-// only returns a cache with what c has of some tables. It has a count of its own, by which the other shards of the
-// connection notice that their statements are gone. That goes on from the present one while names are in use.
+// only returns a copy of the cache with only the tables in kept. The copy has its own counter of statements, by
+// which the other shards of the connection notice that their statements are gone. The counter continues from the
+// present value while names of statements are in use.
 func (c *planCache) only(kept map[*target]bool) *planCache {
 	next := newPlanCache(new(int))
 	if len(kept) > 0 {
@@ -395,7 +396,7 @@ func (c *planCache) only(kept map[*target]bool) *planCache {
 }
 
 // ADD COLUMN … DEFAULT now() evaluates the default once, and PostgreSQL keeps the result in the catalog as the value of
-// all rows from before the command. Here the command has given another result, so the leader's takes its place.
+// all rows from before the command. Here the command has given another result, so the leader's result takes its place.
 
 // missingValue is what the rows of a table have in a column that is younger than they are.
 type missingValue struct {
@@ -441,7 +442,7 @@ const setMissingSQL = `UPDATE pg_attribute a SET atthasmissing = $4::text IS NOT
 	            WHERE i.indrelid = a.attrelid
 	              AND (a.attnum = ANY (i.indkey) OR concat(i.indexprs, i.indpred) ~ format(':varattno (?:0|%s) ', a.attnum)))`
 
-// setMissing stores such a value. The same command may have built an index of this region's value, as
+// setMissing stores the leader's missingValue. The same command may have built an index of this region's value, as
 // ADD PRIMARY KEY does. That index is built again.
 func (a *applier) setMissing(m missingValue) error {
 	shown := m.Schema + "." + m.Table
@@ -487,8 +488,8 @@ const familySQL = `
 	       EXISTS (SELECT FROM family f WHERE pg_relation_size(f.oid) > 0),
 	       ARRAY (SELECT (v::text[])[1] FROM unnest($2::text[]) WITH ORDINALITY u (v, place) ORDER BY place)`
 
-// withoutDefaults returns the message of a command with constants for those defaults whose results no row keeps: the leader
-// has sent the value or the rows, or there are no rows. It leaves out a column that the command only merges with an existing one.
+// withoutDefaults returns the message of a command with constants for the defaults whose results no row keeps: the leader has
+// sent the value or the rows, or there are no rows. It leaves out a column that the command only merges with an existing one.
 func (a *applier) withoutDefaults(e *effects, content []byte) ([]byte, error) {
 	defaults := e.newDefaults()
 	if len(defaults) == 0 {

@@ -24,7 +24,7 @@ type fallback struct {
 	enable  func(*fallbackState, refusal)
 	level   slog.Level
 	message string              // "": nothing is logged
-	attrs   func(refusal) []any // of the message; nil: the error
+	attrs   func(refusal) []any // the attributes of the message; nil: the error
 }
 
 // fallbacks are tried in this order. Each is turned on once for a table, slot or index, so the
@@ -90,22 +90,22 @@ type fallbackState struct {
 	numbers map[string]time.Time // tables whose identity columns can be updated, and until when
 
 	refusedDefaults uint64 // the last slot with a refused command that evaluates defaults
-	skippedDefaults uint64 // the slot up to which commands do without that
+	skippedDefaults uint64 // the slot up to which commands run without evaluating defaults
 	trustedDomains  uint64 // the slot up to which schema changes run without the checks of domains
-	plansOutdated   bool   // they may have overrides that have ended
+	plansOutdated   bool   // the plans may have overrides that have ended
 
 	// For the present batch only.
 	blind    map[string]bool // see overrides
 	rowByRow bool
-	suspects map[string]bool // tables in which it met conflicts
-	idle     []string        // unique indexes that it does without
+	suspects map[string]bool // tables in which the batch met conflicts
+	idle     []string        // unique indexes that the batch does without
 
 	indexMemory indexmemory.MiB // see indexbuilds.go
 
 	hiddenIndexes bool // the database may have indexes that are built ahead
-	withoutBuilds bool // the batch does without them
+	withoutBuilds bool // the batch does without the indexes that are built ahead
 
-	compressed map[string]bool // tables whose rows it tries with either method of compression
+	compressed map[string]bool // tables whose rows the batch tries with either method of compression
 }
 
 // refusal is the error of an attempt to apply a batch.
@@ -173,13 +173,13 @@ func (f *fallbackState) enableCompress(r refusal) {
 	f.compressed[r.conflict.Table] = true
 }
 
-// rowWithEitherCompression applies the change of a row, and if that is too large, applies it
-// again with the other method of compression, which then stays until the batch ends.
+// rowWithEitherCompression applies the change of a row, and if the row is too large, applies it again with the
+// other method of compression, which then stays until the batch ends.
 func (a *applier) rowWithEitherCompression(p *plan, c *entry.Change) error {
 	if err := a.sendRuns(); err != nil {
 		return err
 	}
-	if err := a.pl.makeOrdinary(p); err != nil { // which the rollback must not undo
+	if err := a.pl.makeOrdinary(p); err != nil { // before the savepoint, because the rollback must not undo it
 		return err
 	}
 	if err := a.pl.query("SAVEPOINT compression", nil, expectation{anyRows: true}); err != nil {
@@ -274,8 +274,8 @@ func (f *fallbackState) enableLenient(r refusal) {
 	f.lenient[r.conflict.Table] = time.Now().Add(liftedFor)
 }
 
-// readLeniently replaces the input functions of a table's types until putBack, if the table has
-// needed that.
+// readLeniently replaces the input functions of a table's types until putBack, if the table has needed lenient
+// input.
 func (a *applier) readLeniently(t *target) error {
 	if !a.s.fallbacks.readsLeniently(t.shown) {
 		return nil

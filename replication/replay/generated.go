@@ -26,8 +26,8 @@ import (
 
 // overrides says which columns of a table replay makes ordinary ones.
 type overrides struct {
-	generated bool // the reported ones
-	identity  bool // those that are GENERATED ALWAYS AS IDENTITY
+	generated bool // the generated columns that the leader reports
+	identity  bool // the columns that are GENERATED ALWAYS AS IDENTITY
 	// blind: rows without a key are found and written without their generated values, which differ here already.
 	blind bool
 }
@@ -84,7 +84,7 @@ func (p *plan) hasGeneratedKey() bool {
 	return slices.ContainsFunc(p.key, func(k int) bool { return p.cols[k].generated })
 }
 
-// override takes note of the reported columns that the plan has, and of those that are to be ordinary ones.
+// override takes note of the reported columns that the plan has, and of the columns that are to be made ordinary.
 func (p *plan) override(o overrides) {
 	for _, c := range p.cols {
 		p.told = p.told || c.generated
@@ -104,9 +104,9 @@ func (p *plan) findUntoldInputs() {
 	p.untoldInputs = slices.DeleteFunc(slices.Clone(p.rest), func(k int) bool { return !all.feeds(p.cols[k].targetColumn, all.untold) })
 }
 
-// changesUntoldInput reports whether an update gives such an input another value than an earlier update of its row, whose
-// values held returns. The two must not become one. They may take the input back to its former value, so that the
-// server would compute nothing here. But the row's stored value need not have been the result of its expression.
+// changesUntoldInput reports whether an update gives one of untoldInputs another value than an earlier update of its row,
+// whose values held returns. The two updates must not be merged. They may take the input back to its former value, so
+// that the server would compute nothing here. But the row's stored value need not have been the result of its expression.
 func (p *plan) changesUntoldInput(held func(column int) *entry.Value, row []entry.Value) bool {
 	return slices.ContainsFunc(p.untoldInputs, func(k int) bool {
 		v := &row[p.cols[k].source]
@@ -117,7 +117,7 @@ func (p *plan) changesUntoldInput(held func(column int) *entry.Value, row []entr
 // computed reports whether the server computes column c of the plan, whose value the statement then compares.
 func (p *plan) computed(c int) bool { return p.cols[c].generated && !p.stores }
 
-// compares reports whether the statements of the plan compare any.
+// compares reports whether the statements of the plan compare any generated column.
 func (p *plan) compares() bool { return p.told && !p.stores }
 
 // insistOn returns an expression that raises an error unless a condition holds.
@@ -125,7 +125,7 @@ func insistOn(condition string) string {
 	return "pg_catalog.int4div(1, (" + condition + ")::pg_catalog.int4)"
 }
 
-// computedIn returns the texts of those of some columns that the server computes, as one value.
+// computedIn returns SQL for one text with the values of the given columns, as far as the server computes them. It returns "" if the server computes none.
 func (p *plan) computedIn(which []int, value func(c int) string) string {
 	var values []string
 	for _, c := range which {
@@ -142,7 +142,8 @@ func (p *plan) computedIn(which []int, value func(c int) string) string {
 // stored is column c of the row t.
 func (p *plan) stored(c int) string { return "t." + p.cols[c].name }
 
-// comparison returns the RETURNING clause that compares those of some columns which the server has computed; "": there is none.
+// comparison returns the RETURNING clause that compares the server's computed values with the leader's, for the given columns. It
+// returns "" if the server computes none of them.
 func (p *plan) comparison(which []int, value func(c int) string) string {
 	here := p.computedIn(which, p.stored)
 	if here == "" {
@@ -277,7 +278,7 @@ const (
 	// another subtransaction. So the last rows always wait, and inserts wait longer.
 	waitingRowsMin    = 2
 	waitingInsertsMax = 1_000 + waitingRowsMin
-	waitingBytesMax   = 8 << 20 // of the rows before the last ones
+	waitingBytesMax   = 8 << 20 // bounds the rows before the last waitingRowsMin
 )
 
 // report is the content of a message with entry.GeneratedPrefix: a line of JSON, and the values as one record.
@@ -326,7 +327,7 @@ type waitingRow struct {
 type waitingRows struct {
 	rows      []waitingRow
 	bytes     int
-	relations map[uint32]*entry.Relation // of all changes that have awaited one, by their oid in the leader
+	relations map[uint32]*entry.Relation // the relations of all changes that have awaited a report, by their oid in the leader
 }
 
 // accept applies a change, or has it wait.
@@ -447,7 +448,7 @@ func (a *applier) withReports(row *waitingRow) (*entry.Change, error) {
 	return &c, nil
 }
 
-// after returns some values followed by those of the named columns, and whether the report has all of these. It may be nil.
+// after returns values followed by the values of the named columns, and whether the report has all of these columns. The report may be nil.
 func (r *report) after(values []entry.Value, names []string) (all []entry.Value, complete bool) {
 	complete = true
 	for _, name := range names {
@@ -528,8 +529,9 @@ func (a *applier) report(content []byte) error {
 	return nil
 }
 
-// find returns where the waiting change keeps its report that has left the row as a report describes it; nil if there
-// is none. That is the last one of the row. Without a key, equal rows stand for each other, and each gets one report.
+// find returns the field for the report in the waiting change that has left a row as r describes it, or nil if there
+// is no such change. It takes the row's last change. Without a key, equal rows stand for each other, and each gets
+// one report.
 func (w *waitingRows) find(r *report, rel *entry.Relation, places []int, keyless bool) (slot **report) {
 	for i := len(w.rows) - 1; i >= 0; i-- {
 		row := &w.rows[i]

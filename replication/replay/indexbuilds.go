@@ -16,14 +16,14 @@ import (
 	"quorate/replication/pgsession"
 )
 
-// This file is replay's side of package ahead. Without Config.Builder, as in a restore, and during a
+// The functions below are replay's side of package ahead. Without Config.Builder, as in a restore, and during a
 // repair, messages about builds mean nothing, and CREATE INDEX is run as any other command.
 
 // buildEffects are what a schema change says about announced builds; see quorate.build_effects.
 type buildEffects struct {
 	Tag      string          `json:"tag"`
-	Building []string        `json:"building"` // tokens of those that still ran on the leader
-	Built    json.RawMessage `json:"built"`    // the command's own
+	Building []string        `json:"building"` // tokens of the builds that still ran on the leader
+	Built    json.RawMessage `json:"built"`    // the command's own build
 }
 
 // unfinishedBuild ends an attempt that has met the command of a build which still runs here.
@@ -45,7 +45,7 @@ func (a *applier) noteBuilds(content []byte) {
 	}
 }
 
-// beginBuilds acts on that list. Afterwards writing to a table may run other functions than its plan knows.
+// beginBuilds acts on the list that noteBuilds has kept. Afterwards writing to a table may run other functions than its plan knows.
 func (s *Session) beginBuilds(ctx context.Context) error {
 	if s.announced == nil {
 		return nil
@@ -120,8 +120,8 @@ func (s *Session) endBuilders(ctx context.Context, pids string) error {
 	return err
 }
 
-// adoptIndex reports whether a build ahead has taken the place of a schema change. Otherwise it
-// clears the way for the command: that must not meet the index of a build that has ended.
+// adoptIndex reports whether a build ahead has taken the place of a schema change. Otherwise it clears the way for
+// the command, which must not meet the index of a build that has ended.
 func (a *applier) adoptIndex(e *buildEffects) (adopted bool, err error) {
 	b := a.s.cfg.Builder
 	if a.touched != nil || !b.HasIndexes() {
@@ -196,7 +196,7 @@ func (f *fallbackState) canEndBuilds(r refusal) bool {
 
 func (f *fallbackState) enableEndBuilds(refusal) { f.withoutBuilds = true }
 
-// withoutBuilds begins an attempt that takes that fallback.
+// withoutBuilds gives up all builds ahead at the beginning of an attempt, if the fallback canEndBuilds is on.
 func (a *applier) withoutBuilds() error {
 	if !a.s.fallbacks.withoutBuilds {
 		return nil

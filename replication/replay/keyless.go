@@ -17,7 +17,7 @@ import (
 // of them has come to the end. That costs a bounded multiple of what the best index needs.
 
 const (
-	// turnsOfOneRow are these numbers for one row. NULL is no limit.
+	// turnsOfOneRow are the limits of the turns in a search for one row. NULL is no limit.
 	turnsOfOneRow = "'{8,64,512,4096,32768,262144,2097152,NULL}'::pg_catalog.int8[]"
 	// patternsMax bounds the combinations of NULLs for which a statement asks one index.
 	patternsMax = 8
@@ -88,7 +88,7 @@ type search struct {
 	*run
 	lookups []*lookup
 	params  [][]byte
-	formats []int16 // of params
+	formats []int16 // the formats of params
 }
 
 func newSearch(r *run) *search {
@@ -107,8 +107,8 @@ func (s *search) unnest(array []byte, typ string) string {
 	return "pg_catalog.unnest((SELECT " + s.add(array, typ+"[]") + "))"
 }
 
-// columns adds rows with values of some of the plan's columns as parameters. It returns the functions
-// that make columns of them, and the names of these.
+// columns adds rows with values of some of the plan's columns as parameters. It returns the functions that make
+// columns of them, and the names of these columns.
 func (s *search) columns(vals []entry.Value, which []int) (functions, names []string) {
 	for i, c := range which {
 		functions = append(functions, s.column(vals, len(which), i, s.plan.elementType(c)))
@@ -133,10 +133,10 @@ func rowsFrom(functions []string, alias string, names []string) string {
 	return "ROWS FROM (" + strings.Join(functions, ", ") + ") AS " + alias + "(" + strings.Join(names, ", ") + ")"
 }
 
-// withFound returns the WITH of a statement that changes the rows in found. That has two arrays: the
-// tables (o) and the places (i) of the rows that have the values of a row in the run (u). Of equal ones
-// it has as many as change (n), from their start (s) on. If a row is missing the arrays are too short,
-// so that the statement changes too few rows.
+// withFound returns the WITH of a statement that changes the rows in found. found has two arrays: the tables (o)
+// and the places (i) of the rows that have the values of a row in the run (u). Of equal rows it has as many as
+// change (n), from their start (s) on. If a row is missing the arrays are too short, so that the statement changes
+// too few rows.
 //
 // The rows of the table and of u are brought together by sorting, because a join has many plans.
 func (s *search) withFound(starts []int) string {
@@ -257,7 +257,7 @@ func (s *search) found(made []entry.Value, set []int) string {
 	return rowsFrom(functions, "f", append(names, "o", "i")) + " WHERE t.tableoid = f.o AND t.ctid = f.i"
 }
 
-// indexed returns a query for an array of places, among which are those of all rows in the run. It has no
+// indexed returns a query for an array of places, which includes the places of all rows in the run. It has no
 // result if each index finds more than a row for each KiB of the table, which is then read faster as a whole.
 func (s *search) indexed() string {
 	turns := make([]string, len(s.lookups))
@@ -320,7 +320,7 @@ func (s *search) places(l *lookup) string {
 		from := "(SELECT t.ctid" + l.from(func(i int) string { return values[i] }, "") + " OFFSET 0) AS t"
 		switch {
 		case len(which) == 0:
-		case len(byNulls[nulls]) == len(which)*len(s.whole.counts): // no two rows of the run have the same
+		case len(byNulls[nulls]) == len(which)*len(s.whole.counts): // no two rows of the run have the same values
 			from = "u AS d, LATERAL " + from
 		default:
 			functions, names := s.columns(byNulls[nulls], which)
@@ -406,8 +406,8 @@ func (w *wholeRun) reset() {
 	w.counts, w.of, w.made = w.counts[:0], w.of[:0], w.made[:0]
 }
 
-// take adds to a run the change of one more row that has these values, and returns its
-// place among the different ones.
+// take adds to a run the change of one more row that has these values, and returns its place among the run's
+// different rows.
 func (a *applier) take(r *run, row []entry.Value) int {
 	a.key = appendKey(a.key[:0], row)
 	at, ok := r.index[string(a.key)]
@@ -503,8 +503,8 @@ func (a *applier) sendSingly(r *run, want expectation) error {
 	return nil
 }
 
-// changes reports whether update i of the run changes column c. Others keep their stored
-// values, except for generated ones.
+// changes reports whether update i of the run changes column c. Unchanged columns keep their stored values, except
+// for generated columns.
 func (r *run) changes(i, c int) bool {
 	width := r.width()
 	return r.plan.cols[c].generated || !equal(&r.whole.made[i*width+c], &r.vals[r.whole.of[i]*width+c])
@@ -539,7 +539,7 @@ func appendInts(dst []byte, ints []int) []byte {
 // together, also where inserts and deletes take turns.
 type mixture struct {
 	rows []mixedRow
-	now  map[string][]int // places in rows of those that have these values
+	now  map[string][]int // the places in rows of the rows that have these values now
 }
 
 // mixedRow is what a row was before, nil if it was inserted, and what it is now, nil if it is
@@ -557,7 +557,7 @@ func (a *applier) mixes(p *plan) bool {
 	return p.whole && p.free && len(p.key) > 0 && !a.singly(p, entry.Update) && !p.target.casts
 }
 
-// mixture returns the run of p's table, which is or becomes one.
+// mixture returns the run of p's table, which is or becomes a mixture.
 func (a *applier) mixture(p *plan) (*run, error) {
 	r := &p.target.run
 	if r.op != entry.Insert || r.plan != p || r.rows >= copyRowsMin {

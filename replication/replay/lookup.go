@@ -38,7 +38,7 @@ type tableIndex struct {
 type indexColumn struct {
 	name    string // "": an expression
 	number  int16
-	cast    string // to the type of the operators, such as "::text"; "": it has that type
+	cast    string // the cast to the type of the operators, such as "::text"; "": the column has that type
 	collate string // "": the index has the collation that a comparison gets anyway
 	equal   string // as OPERATOR(schema.name); "": the index cannot look for a value
 	atMost  string
@@ -291,8 +291,8 @@ type numbered struct {
 	row    int
 }
 
-// numbers returns the rows of a run of deletes in the order of column i of the key, which is an integer or
-// a time. Equal ones keep their order. It returns nil if a value is NULL or unusual.
+// numbers returns the rows of a run of deletes in the order of column i of the key, which is an integer or a time.
+// Rows with equal values keep their order. It returns nil if a value is NULL or unusual.
 func (r *run) numbers(i int) []numbered {
 	number, width := binaryTypes[r.plan.cols[r.plan.key[i]].typ].number, r.width()
 	if number == nil {
@@ -366,10 +366,10 @@ func (s *search) sortLike(l *lookup, rows []numbered) {
 	}
 }
 
-// wholeSpan returns a subquery for the places of all rows in a span, if these have the values of the run
-// in the run's order. Otherwise it is NULL. Comparing whole columns needs neither a hash table nor a sort.
+// wholeSpan returns a subquery for the places of all rows in a span, if these rows have the values of the run in
+// the run's order. Otherwise it is NULL. Comparing whole columns needs neither a hash table nor a sort.
 //
-// The rows are counted first, because those that are not in the run may be too large for an array.
+// The rows are counted first, because the rows that are not in the run may be too large for an array.
 func (s *search) wholeSpan(within *span) string {
 	p, typ := s.plan, within.column.typ
 	inSpan := within.column.between(s.add(within.least, typ), s.add(within.greatest, typ))

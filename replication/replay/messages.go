@@ -29,7 +29,7 @@ func (a *applier) emit(c *entry.Change) error {
 	return a.pl.query("SELECT pg_catalog.pg_logical_emit_message(true, $1::pg_catalog.text, $2::pg_catalog.bytea)", params, expectation{anyRows: true})
 }
 
-// largeObject applies a change of a large object. No row depends on one, so runs stay as they are.
+// largeObject applies a change of a large object. No row depends on a large object, so runs stay as they are.
 func (a *applier) largeObject(content []byte) error {
 	if a.touched != nil && a.touched.collecting {
 		return unfit("it changed a large object")
@@ -53,8 +53,8 @@ func (a *applier) queueAnalyze(content []byte) error {
 	return a.pl.query("SELECT quorate.replay_analyze($1)", [][]byte{content}, expectation{anyRows: true})
 }
 
-// A database whose clients ask for the current snapshot keeps the leader's last one, and the ids of the commits since. Both
-// change in the transaction of the batch. See snapshots.sql in package catalog.
+// A database whose clients ask for the current snapshot keeps the leader's last snapshot, and the ids of the commits since.
+// Both change in the transaction of the batch. See snapshots.sql in package catalog.
 
 // takeSnapshot applies a message with entry.SnapshotPrefix. A repair need not undo one, because the next one replaces it.
 func (a *applier) takeSnapshot(content []byte) error {
@@ -66,8 +66,8 @@ func (a *applier) takeSnapshot(content []byte) error {
 	return a.pl.query("SELECT quorate.replay_snapshot($1, $2)", [][]byte{content, strconv.AppendUint(nil, a.slot, 10)}, expectation{anyRows: true})
 }
 
-// noteCommits stores the ids of a batch's commits, in the transaction that conn is about to commit. It leaves out those that have
-// only sent a snapshot, because each noted commit asks for another snapshot.
+// noteCommits stores the ids of a batch's commits, in the transaction that conn is about to commit. It leaves out the commits
+// that have only sent a snapshot, because each noted commit asks for another snapshot.
 func (s *Session) noteCommits(ctx context.Context, conn *pgx.Conn, batch []Transaction, snapshotSlots []uint64) error {
 	if s.unasked || !s.notesMoves {
 		return nil
@@ -128,7 +128,7 @@ func (a *applier) session(content []byte) error {
 	return err
 }
 
-// restoreSession adopts them again after a command that has reset the session's
+// restoreSession adopts the writing session's settings again after a command that has reset the session's
 // settings.
 func (a *applier) restoreSession() error {
 	told := a.s.told
@@ -138,12 +138,11 @@ func (a *applier) restoreSession() error {
 	return a.session([]byte(told))
 }
 
-// loadPath finds the schemas in which functions of the table's indexes, statistics and generated
-// columns may look for names. Many such functions use names without a schema, and found
-// them through the search_path of the session that wrote the row. That path is not
-// adopted, because any user could use it to make replay run a function of theirs.
-// Instead it is composed of the schemas of the functions and of the table, public, and
-// those of owners whose code runs here anyway.
+// loadPath finds the schemas in which functions of the table's indexes, statistics and generated columns may look
+// for names. Many such functions use names without a schema, and found them through the search_path of the session
+// that wrote the row. That path is not adopted, because any user could use it to make replay run a function of
+// theirs. Instead it is composed of the schemas of the functions and of the table, public, and the schemas of
+// owners whose code runs here anyway.
 func (t *target) loadPath(ctx context.Context, conn *pgx.Conn) error {
 	var schemas []string
 	err := queryRow(ctx, conn, `
@@ -172,12 +171,11 @@ func (t *target) loadPath(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// Anyone who can create functions in one of these schemas could have replay call theirs
-// instead of PostgreSQL's: that pg_catalog comes first does not help if the types of
-// another function's arguments fit better. So the path is wide only while rows are
-// written, by statements that name what they call with its schema. All other statements
-// run after drain, which narrows it. Each table has its own path: the tables of two
-// tenants may call a function of the same name, which differs between their schemas.
+// Anyone who can create functions in one of the schemas of a table's path could have replay call theirs instead of
+// PostgreSQL's: that pg_catalog comes first does not help if the types of another function's arguments fit better.
+// So the path is wide only while rows are written, by statements that name what they call with its schema. All
+// other statements run after drain, which narrows it. Each table has its own path: the tables of two tenants may
+// call a function of the same name, which differs between their schemas.
 const narrowPath = "pg_catalog"
 
 func (t *target) searchPath() string { return cmp.Or(t.path, narrowPath) }

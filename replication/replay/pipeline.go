@@ -27,7 +27,7 @@ type pipeline struct {
 	p        *pgconn.Pipeline // nil when the connection is free for other use
 	pending  []expectation    // in the order of sending
 	read     int              // number of pending already answered
-	sent     int              // since the last flush
+	sent     int              // statements since the last flush
 	buffered int              // bytes of their parameters
 
 	copying  chan error // the result of a COPY that runs; nil: none does
@@ -52,8 +52,8 @@ type expectation struct {
 
 const (
 	flushEvery     = 64      // in statements: the server works while more are prepared
-	flushBytes     = 1 << 20 // of parameters, which the driver keeps until then
-	flushRows      = 512     // of one statement
+	flushBytes     = 1 << 20 // bytes of parameters, which the driver buffers until the flush
+	flushRows      = 512     // rows of one statement
 	outstandingMax = 512     // in statements
 )
 
@@ -120,7 +120,7 @@ func (pl *pipeline) query(sql string, params [][]byte, want expectation, formats
 	return pl.sentOne(want)
 }
 
-// usePath lets the functions of a table find names, until the next drain. "" takes that back.
+// usePath lets the functions of a table find names, until the next drain. An empty path restores narrowPath.
 func (pl *pipeline) usePath(path string) error {
 	if pl.plans.path == path {
 		return nil
@@ -288,8 +288,9 @@ func (pl *pipeline) beforeCopy(t *target) error {
 	return pl.sync()
 }
 
-// A connection has two kinds of prepared statement. Those for the rows of a table are derived from its definition,
-// and end with a schema change that may have reached it. Standing ones name no table of the application, and outlast each.
+// A connection has two kinds of prepared statement. The statements for the rows of a table are derived from its
+// definition, and end with a schema change that may have reached it. Standing statements name no table of the application,
+// and outlast every schema change.
 const (
 	derivedPrefix = "replay_"
 	standingKey   = "replay.standing"
@@ -360,8 +361,8 @@ func (s *Session) forgetDerived(ctx context.Context, prepared [][][]byte, kept m
 	return nil
 }
 
-// query runs a query about a table's definition. To plan one takes longer than to run it,
-// and a session looks at many tables, so it is planned once.
+// query runs a query about a table's definition. To plan such a query takes longer than to run it, and a session
+// looks at many tables, so it is planned once.
 func query(ctx context.Context, conn *pgx.Conn, sql string, args ...any) (pgx.Rows, error) {
 	if _, err := prepareStanding(ctx, conn, sql); err != nil {
 		return nil, err

@@ -32,7 +32,7 @@ type plan struct {
 	free bool
 	// mergeable: the key has at most one row, and statements for many rows can make all changes. See run.go.
 	mergeable bool
-	// constrained are those of rest that a unique index or an exclusion constraint may read, also through a generated column.
+	// constrained are the columns of rest that a unique index or an exclusion constraint may read, also through a generated column.
 	constrained []int
 
 	// See generated.go.
@@ -40,8 +40,8 @@ type plan struct {
 	stores        bool // their values are written, and not computed
 	ordinary      ordinary
 	awaitsReports bool                       // the relation lacks generated columns that the leader reports
-	extended      map[string]*entry.Relation // the relation with some of these, by their names
-	// untoldInputs are those of rest from which the server computes a column whose value the relation lacks.
+	extended      map[string]*entry.Relation // the relation with some of these columns, by their names
+	// untoldInputs are the columns of rest from which the server computes a column whose value the relation lacks.
 	untoldInputs []int
 
 	insert, insertMany, update, updateMany, remove, removeMany *statement
@@ -67,7 +67,7 @@ type statement struct {
 const (
 	plansMax      = 4_000
 	statementsMax = 2_000 // largest number prepared on the server when a batch begins
-	othersMax     = 100   // of one plan
+	othersMax     = 100   // the bound for one plan
 )
 
 type planCache struct {
@@ -245,15 +245,15 @@ func (p *plan) equals(i int, value string) string {
 	if c.exact {
 		return same
 	}
-	if c.ordered { // which is cheaper, and which an index can serve
+	if c.ordered { // the operator is cheaper, and an index can serve it
 		return same + " AND " + p.equalText(i, value)
 	}
 	return p.equalText(i, value)
 }
 
-// equalText compares the text, because some types have no equality (json, point), and
-// that of others is too wide to identify a row (numeric, citext). A cast could be the
-// user's own, so the text comes from format. That of NULL differs from all others.
+// equalText compares the text, because some types have no equality (json, point), and the equality of others is
+// too wide to identify a row (numeric, citext). A cast could be the user's own, so the text comes from format. The
+// text of NULL differs from all other texts.
 func (p *plan) equalText(i int, value string) string {
 	return textOf("t."+p.cols[p.key[i]].name) + " = " + textOf(value)
 }
@@ -293,9 +293,9 @@ func (p *plan) fromKey(values keyValues) string {
 
 func (p *plan) keyInOrder() bool { return p.byKey != nil && p.byKey.inOrder }
 
-// onOneRow returns the statement that ends with the condition for one row t. Its parameters,
-// from 1 on, are the values of the key without those in nulls, which are NULL: an index serves only if
-// the statement says where to look for NULL.
+// onOneRow returns the statement that ends with the condition for one row t. Its parameters, from 1 on, are the
+// values of the key without the columns in nulls, which are NULL: an index serves only if the statement says where
+// to look for NULL.
 func (p *plan) onOneRow(before string, nulls []int) *statement {
 	values := func(i int) string {
 		nullsBefore, null := slices.BinarySearch(nulls, i)

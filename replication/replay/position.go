@@ -18,7 +18,7 @@ import (
 const (
 	positionSQL       = "SELECT pg_replication_origin_xact_setup($1::pg_lsn, $2::timestamptz), pg_current_xact_id_if_assigned()::text"
 	forcedPositionSQL = "SELECT pg_replication_origin_xact_setup($1::pg_lsn, $2::timestamptz), pg_current_xact_id()::text"
-	// This one is for a database with Quorate's schema: see position.go.
+	// notedPositionSQL is for a database with Quorate's schema: see committedProgress.
 	notedPositionSQL = "SELECT quorate.set_progress($1::pg_lsn, $2::timestamptz), xid FROM quorate.note_move($1::pg_lsn, $3) xid"
 	// The origin of a shared connection only marks what was replayed, and has the time.
 	sharedPositionSQL = "SELECT quorate.set_progress('0/0', $1::timestamptz), quorate.move_position($2, $3, $4, $5)"
@@ -62,8 +62,8 @@ func originProgress(ctx context.Context, conn *pgx.Conn, origin string, flush bo
 	return parseSlot(lsn)
 }
 
-// locate returns where a session of a Shared stands. No other session can move that: one
-// of an earlier process would still hold the origin of a connection.
+// locate returns where a session of a Shared stands. No other session can move that position: a session of an
+// earlier process would still hold the origin of a connection.
 func (s *Session) locate(ctx context.Context) (uint64, error) {
 	if s.cfg.Aside != nil {
 		took, err := s.cfg.Aside.takeFree(ctx, s)
@@ -112,9 +112,9 @@ func (s *Session) locateIn(ctx context.Context) (uint64, error) {
 	return uint64(slot), nil
 }
 
-// takeOver makes the row of a position. An earlier version kept it in a replication origin
-// of the same name. That is held meanwhile, so nothing can move it any more, and the row is
-// on disk before the origin goes.
+// takeOver makes the row of a position. An earlier version kept the position in a replication origin of the same
+// name. That origin is held meanwhile, so nothing can move it any more, and the row is on disk before the origin
+// goes.
 func (s *Session) takeOver(ctx context.Context) error {
 	var kept bool
 	if err := s.conn.QueryRow(ctx, "SELECT pg_replication_origin_oid($1) IS NOT NULL", s.cfg.Origin).Scan(&kept); err != nil {

@@ -14,13 +14,13 @@ import (
 )
 
 // While the disk is slow, further sessions look up the pages of each run as its statement is sent: see package prefetch.
-// They have a superuser's rights, so they read only tables that replay itself writes with those. They must see a table as
-// replay does. So they stop before a transaction's first command, and before it commits and gives up its locks.
+// They have a superuser's rights, so they read only tables that replay itself writes with these rights. They must see a
+// table as replay does. So they stop before a transaction's first command, and before it commits and gives up its locks.
 
 const (
 	// prefetchRowsMin is the number of rows from which further sessions can overtake replay.
 	prefetchRowsMin = 2
-	// prefetchAlwaysRowsMin is that from which a query pays although the pages come from the kernel's cache.
+	// prefetchAlwaysRowsMin is the number of rows from which a query pays although the pages come from the kernel's cache.
 	prefetchAlwaysRowsMin = 64
 )
 
@@ -36,7 +36,7 @@ func (c Config) newPrefetcher() *prefetch.Reader {
 	})
 }
 
-// prefetching is how far a transaction has come with that.
+// prefetching is the state of a transaction's prefetching.
 type prefetching struct {
 	allowed bool
 	begun   bool // queries may wait or run
@@ -92,9 +92,9 @@ func (r *run) columns() []int {
 	return slices.Concat(r.plan.key, r.assigned())
 }
 
-// pagesQuery returns a query that reads the pages for changes which have some columns, and those columns that are its
-// parameters; "": there is none. An insert needs a leaf of each index, and a delete the page of its row. An update needs
-// that page, and the leaves only if it changes an indexed column.
+// pagesQuery returns a query that reads the pages for changes which have some columns, and the columns that are its
+// parameters. It returns "" if there is no such query. An insert needs a leaf of each index, and a delete the page of
+// its row. An update needs that page, and the leaves only if it changes an indexed column.
 func (p *plan) pagesQuery(op entry.Op, has []int) (sql string, needed []int) {
 	var leaves []string
 	known := &plan{target: p.target, cols: p.cols, key: has}

@@ -40,7 +40,7 @@ type Repair struct {
 
 // Repaired is the result of a Repair.
 type Repaired struct {
-	Touched  int   // rows, by key: those that the undone commits changed, and those into which the log changed them
+	Touched  int   // rows, by key: the rows that the undone commits changed, and the rows into which the log changed them
 	Restored int64 // how many of them exist at the slot
 	Tables   int
 }
@@ -264,10 +264,10 @@ type touched struct {
 
 type touchedTable struct {
 	target  *target
-	plan    *plan // of the first change that named the table
+	plan    *plan // the plan of the first change that named the table
 	names   []string
 	keys    map[string]struct{}
-	vals    []entry.Value // of all keys, each with len(names) values
+	vals    []entry.Value // the values of all keys, len(names) for each
 	removed int           // the rows up to here have been deleted
 	sources map[*plan][]int
 }
@@ -388,8 +388,7 @@ func (a *applier) passOver(p *plan, c *entry.Change) (bool, error) {
 	return true, a.removeTouched(tt)
 }
 
-// removeTouched deletes those rows of the set that have not been deleted yet. Some may
-// not exist.
+// removeTouched deletes the rows of the set that have not been deleted yet. Some may not exist.
 func (a *applier) removeTouched(tt *touchedTable) error {
 	width := len(tt.names)
 	for tt.removed < len(tt.vals) {
@@ -421,7 +420,7 @@ func (r *run) arrays() [][]byte {
 type RowsQuery struct {
 	Schema, Table string
 	Columns       []string // the columns to read
-	Key           []string // those of Columns, in the same order, that identify a row
+	Key           []string // the columns that identify a row, in the order of Columns
 	Values        [][]byte // the keys' values in text form, one key after the other
 }
 

@@ -18,7 +18,7 @@ import (
 //     if none changes the key: rows with different keys commute. Of two with the same key
 //     the later one replaces the earlier;
 //   - deletes by key;
-//   - all three by turns, also beside further unique constraints, with a few statements: see run.go;
+//   - all three by turns, also beside further unique constraints, with a few statements: see merged;
 //   - deletes of rows that are found by all their values: see keyless.go. All changes of such rows
 //     if the table has no unique constraint: see mixture.
 //
@@ -32,19 +32,19 @@ type run struct {
 	rows  int
 	bytes int
 	vals  []entry.Value  // rows of width() values
-	index map[string]int // of updates and deletes: key to row
-	slot  uint64         // of the first row
+	index map[string]int // for updates and deletes: the row of each key
+	slot  uint64         // the slot of the first row
 
 	set     []int    // the columns that an update assigns; nil: all but the key
-	fates   []fate   // of the rows of a merged run
+	fates   []fate   // the fate of each row of a merged run
 	whole   wholeRun // without a key
 	mixture mixture
 }
 
 // A run is sent when it is full, and the server applies it while the next one is filled.
 const (
-	runRowsMax    = 8_192 // of inserts, which COPY takes
-	changeRowsMax = 1_024 // of others
+	runRowsMax    = 8_192 // for inserts, which COPY takes
+	changeRowsMax = 1_024 // for other changes
 	runBytesMax   = 1 << 20
 	// Without a key, the server may read the whole table for each run.
 	wholeRowsMax  = 32_768
@@ -217,10 +217,10 @@ func appendCopyValue(dst, v []byte) []byte {
 //
 // So each key must find the table as its first change expects it. No unique index or exclusion constraint refuses a
 // row on the way: as far as these can see, the table has during step 3 a part of the rows that the leader had at the
-// same update, and during step 4 a part of those that it had in the end. For that, a second update of a row that was
+// same update, and during step 4 a part of the rows that it had in the end. For that, a second update of a row that was
 // there before may not change a column that they read. Such an update begins a new run.
 //
-// Logical decoding would show fewer changes, and in another order. So nothing is merged in a database that has a subscriber: see run.go.
+// Logical decoding would show fewer changes, and in another order. So nothing is merged in a database that has a subscriber: see ordering.
 
 // merged is the operation of a merged run. Its rows have the plan's columns, and a value that no change has sent is Unchanged.
 const merged entry.Op = 0xff
@@ -228,7 +228,7 @@ const merged entry.Op = 0xff
 // fate is what a merged run has done with one key.
 type fate struct {
 	existed bool // the table had a row with the key before the run
-	removed bool // that row has been deleted
+	removed bool // the former row has been deleted
 	exists  bool // the table has a row with the key now
 }
 
@@ -237,8 +237,8 @@ func (f fate) transient() bool { return !f.existed && !f.exists }
 func (f fate) updated() bool   { return f.existed && !f.removed }
 func (f fate) inserted() bool  { return f.exists && !f.updated() }
 
-// merges reports whether a change goes into a merged run. One begins where a run of one operation would end. plain says
-// that such a run could take the change.
+// merges reports whether a change goes into a merged run. A merged run begins where a run of one operation would end.
+// plain says that such a run could take the change.
 func (a *applier) merges(p *plan, op entry.Op, plain bool) bool {
 	r := &p.target.run
 	return a.ordering == unobserved && p.mergeable && !a.singly(p, op) && !(plain && (r.op == 0 || r.op == op))
@@ -335,7 +335,7 @@ func (a *applier) sendMerged(r *run) error {
 	return nil
 }
 
-// part returns some columns of those rows of a merged run that have a fate.
+// part returns a run with the given columns of the rows of a merged run whose fate passes has.
 func (r *run) part(op entry.Op, columns []int, has func(fate) bool) *run {
 	part := &run{op: op, plan: r.plan, slot: r.slot}
 	for n, f := range r.fates {
@@ -414,8 +414,9 @@ func (a *applier) keepOrder(t *target) error {
 	return a.sendRuns()
 }
 
-// singly reports whether a change is applied by itself. A statement for many rows keeps the order only of inserts.
-// After a conflict all are, but without a key that can take long, so only those of the table at fault. A large row always is.
+// singly reports whether a change is applied by itself. A statement for many rows keeps the order only of inserts. After a
+// conflict all changes are applied singly. Without a key that can take long, so there it holds only for the table at fault. A
+// large row is always applied singly.
 func (a *applier) singly(p *plan, op entry.Op) bool {
 	return a.large || a.ordering == subscribed && op != entry.Insert || a.rowByRow && (!p.whole || a.s.fallbacks.suspects[p.target.shown])
 }

@@ -19,29 +19,30 @@ import (
 	"quorate/tick"
 )
 
-// A Running applies one transaction while that still runs on the leader, in a session and an open transaction of
-// its own. The leader holds the same locks meanwhile, so the entries in between rarely want them. It only saves
-// time: at any doubt it rolls back, and nothing of it is visible unless Apply commits it in the transaction's slot.
+// A Running applies one transaction while it still runs on the leader, in a session and an open transaction of its
+// own. The leader holds the same locks meanwhile, so the entries in between rarely want them. It only saves time:
+// at any doubt it rolls back, and nothing of it is visible unless Apply commits it in the transaction's slot.
 
 const (
-	// runningMax bounds the sessions of that kind.
+	// runningMax bounds the number of Runnings.
 	runningMax = 4
-	// originsSpare is how many replication origins they leave to shards and to seeding.
+	// originsSpare is how many replication origins the Runnings leave to shards and to seeding.
 	originsSpare = 4
 	// paceStep is how long KeepPace waits for one schema change.
 	paceStep = 200 * time.Millisecond
-	// endWithin bounds the wait for the end of such a session.
+	// endWithin bounds the wait for the end of a Running's session.
 	endWithin = 5 * time.Second
 )
 
 // Body returns the next part of a transaction's body. It may be called again, and from another goroutine.
 type Body func() ([]byte, error)
 
-// Running is such a session. One goroutine calls its methods; those that ask or abandon accept nil.
+// Running is a session that applies one transaction ahead of its commit. One goroutine calls its methods. The methods that ask or
+// abandon accept a nil receiver.
 type Running struct {
 	parent          *Session
 	session         *Session // only work uses it, until it has closed finished
-	number          int      // of its origin
+	number          int      // the number of its origin
 	mayChangeSchema func() bool
 	cancel          context.CancelCauseFunc
 	stopped         <-chan struct{} // closed when it is abandoned, has failed or has committed
@@ -50,7 +51,7 @@ type Running struct {
 
 	mu     sync.Mutex
 	bodies []Body
-	done   int          // how many of them are applied
+	done   int          // how many of the bodies are applied
 	commit *Transaction // no further body follows
 	added  chan struct{}
 	moved  chan struct{}
@@ -60,14 +61,14 @@ type Running struct {
 
 // runningSet is the part of a Session that knows its Runnings.
 type runningSet struct {
-	// committing is held while Apply uses the session of one that has finished its work, and while that is ended.
+	// committing is held while Apply uses the session of a Running that has finished its work, and while that session is ended.
 	committing sync.Mutex
 
 	mu      sync.Mutex
 	all     []*Running // until their sessions have ended
 	ending  sync.WaitGroup
 	schema  atomic.Uint64           // counts the batches that may have changed definitions
-	awaited atomic.Pointer[Session] // that Apply waits for
+	awaited atomic.Pointer[Session] // the session that Apply waits for
 }
 
 // RunAhead begins to apply a transaction. It returns nil if there are enough such sessions, or with Config.Shared.
@@ -111,7 +112,7 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// KeepPace waits until all parts are applied, or two further ones, so that a session that is behind catches up.
+// KeepPace waits until all parts are applied, or two further parts, so that a session that is behind catches up.
 // It does not wait for a long schema change.
 func (r *Running) KeepPace(ctx context.Context) {
 	r.mu.Lock()
@@ -160,7 +161,7 @@ func (r *Running) Ended() bool {
 	}
 }
 
-// Failed reports whether it has ended for a reason of its own.
+// Failed reports whether the Running has ended for a reason of its own.
 func (r *Running) Failed() bool { return r != nil && r.failed.Load() }
 
 // AbandonRunning abandons all transactions that are applied ahead. It may be called at any time.
@@ -172,8 +173,9 @@ func (s *Session) AbandonRunning(why string) {
 	}
 }
 
-// abandonSchemaChanges abandons those that have begun a schema change, except for one. What a command does, such as
-// the names that it chooses, depends on the commands before it, and another one now precedes their commits.
+// abandonSchemaChanges abandons the Runnings that have begun a schema change, except for one. What a command does,
+// such as the names that it chooses, depends on the commands before it, and another command now precedes their
+// commits.
 func (s *Session) abandonSchemaChanges(except *Running) {
 	s.running.mu.Lock()
 	defer s.running.mu.Unlock()
@@ -188,8 +190,8 @@ func (s *Session) abandonSchemaChanges(except *Running) {
 // goroutine that calls RunAhead calls it.
 func (s *Session) AwaitRunning() { s.running.ending.Wait() }
 
-// yieldTo abandons them if a session that blocks replay is one of them, or has blocked it for so long that it
-// may be waiting for one of them.
+// yieldTo abandons all Runnings if a session that blocks replay is one of them, or has blocked it for so long that
+// it may be waiting for one of them.
 func (s *Session) yieldTo(b *Blocker) {
 	if b.Application == s.cfg.ApplicationName+" ahead" || time.Since(b.Since) >= standstillAfter {
 		s.AbandonRunning("replay waits for a lock")
@@ -394,7 +396,7 @@ func (a *applier) finishRunning() error {
 	return a.finish()
 }
 
-// This file has the beginning and the two ends of the session of a Running.
+// The session of a Running begins with connect. It commits in adopt, or is rolled back in end.
 
 // connect opens the session. It needs an origin of its own, by which the fence and capture know replay.
 func (r *Running) connect(ctx context.Context) error {
@@ -454,7 +456,7 @@ func (r *Running) tryToEnd(ctx context.Context) error {
 	return err
 }
 
-// adopt commits a transaction in the session that has applied it ahead, and reports whether that has happened.
+// adopt commits a transaction in the session that has applied it ahead, and reports whether it has committed.
 // Otherwise nothing of it is applied. The caller holds mu.
 func (s *Session) adopt(ctx context.Context, t *Transaction) (committed bool, err error) {
 	r := t.Begun
@@ -484,7 +486,7 @@ func (s *Session) adopt(ctx context.Context, t *Transaction) (committed bool, er
 	if err == nil {
 		return true, s.forgetPlans(ctx)
 	}
-	// Only the origin knows now. Once this session has it again, the other one cannot commit any more.
+	// Only the origin knows whether the transaction has committed. Once this session has the origin again, the other session cannot commit any more.
 	s.cfg.Logger.Warn("cannot commit a large transaction in the session that has applied it", "slot", t.Slot, "err", shown(err))
 	s.drop()
 	if err := r.end(ctx); err != nil {
@@ -531,13 +533,13 @@ func shown(err error) error {
 	return pgsession.RedactError(err)
 }
 
-// The leader sends a long command before it works, as a guess. Only a Running acts on that: it runs the command
+// The leader sends a long command before it works, as a guess. Only a Running acts on a guess: it runs the command
 // behind a savepoint, and the next change decides whether the work is kept.
 
 // Fulfils reports whether a guess has done exactly what the content of a schema change asks for.
 type Fulfils = func(ctx context.Context, conn *pgx.Conn, content []byte) (bool, error)
 
-// guessed is a guess that has run, and awaits that decision.
+// guessed is a guess that has run, and awaits the decision of judgeGuess.
 type guessed struct {
 	content []byte
 	fulfils Fulfils

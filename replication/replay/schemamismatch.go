@@ -25,18 +25,18 @@ import (
 // misfit is a column of a table here that some rows do not fit.
 type misfit struct {
 	table, column string
-	number        int16  // of the column, which a renaming keeps
+	number        int16  // the column's number, which a renaming keeps
 	rowType       uint32 // the oid of its type in the rows; 0: they lack it
 }
 
-// misfits are those of one transaction, by the oid of their table.
+// misfits holds the misfits of one transaction, by the oid of their table.
 type misfits map[uint32][]misfit
 
 // builtInTypesEnd is the first oid of a type that may differ between regions and between versions of PostgreSQL.
 const builtInTypesEnd = 10_000
 
-// mayBeSameType reports whether the type of a value in another region may be that of a column here. In a stand-in
-// for a table, text takes the place of each type that is not built in.
+// mayBeSameType reports whether the type of a value in another region may be the type of a column here. In a
+// stand-in for a table, text takes the place of each type that is not built in.
 func mayBeSameType(rowType, columnType uint32) bool {
 	if rowType < builtInTypesEnd {
 		return rowType == columnType
@@ -44,8 +44,8 @@ func mayBeSameType(rowType, columnType uint32) bool {
 	return columnType >= builtInTypesEnd || columnType == pgtype.TextOID
 }
 
-// misfitsOf compares the columns of rows with those of their table. Rows need not have the
-// generated ones. The order of columns does not count, because an image can change it.
+// misfitsOf compares the columns of rows with the columns of their table. Rows need not have the generated
+// columns. The order of columns does not count, because an image can change it.
 func misfitsOf(rel *entry.Relation, t *target) (found []misfit) {
 	types := make(map[string]uint32, len(rel.Columns))
 	for _, c := range rel.Columns {
@@ -99,7 +99,7 @@ func (a *applier) refuseMisfits() error {
 	return nil
 }
 
-// refuse returns the conflict of a misfit, unless Config.AcceptMisfit takes that.
+// refuse returns the conflict of a misfit, unless Config.AcceptMisfit accepts it.
 func (a *applier) refuse(m misfit) error {
 	conflict := &ConflictError{Slot: a.slot, Table: m.table, Want: fmt.Sprintf("a value of column %q", m.column), Found: "a row without that column", Misfit: true}
 	if m.rowType != 0 {
@@ -270,9 +270,9 @@ func (a *applier) again(yield func(c *entry.Change) error) error {
 	return err
 }
 
-// standIns keeps the rows of tables that a transaction created within EXPLAIN ANALYZE. No event
-// trigger fires there, so the leader sends their definition in a later transaction, which
-// replaces the stand-in. The rows are acknowledged, and must not depend on that.
+// standIns keeps the rows of tables that a transaction created within EXPLAIN ANALYZE. No event trigger fires
+// there, so the leader sends their definition in a later transaction, which replaces the stand-in. The rows are
+// acknowledged, and must not depend on that later transaction.
 func (a *applier) standIns() error {
 	// The leader sends such a table before the next command.
 	if len(a.awaited.relations) == 0 || a.awaited.overtaken {

@@ -22,7 +22,7 @@ type sequenceName struct{ schema, name string }
 type serial struct {
 	column    string
 	sequence  sequenceName
-	oid       uint32 // of the sequence
+	oid       uint32 // the sequence's oid
 	ascending bool
 	min, max  int64
 }

@@ -34,8 +34,8 @@ type Config struct {
 	Shared          *Shared       // replays in turn with other shards; nil: a connection of its own
 	Aside           *Shared       // with Shared: for what may take long, if no other session uses it; nil: there is none
 	ApplicationName string        // default "quorate replay"; backends with this name are assumed to belong to an earlier process
-	Shard           string        // whose log it replays
-	Publication     string        // capture's, out of which large batches are kept; empty: none
+	Shard           string        // the shard whose log the session replays
+	Publication     string        // capture's publication, out of which large batches are kept; empty: none
 	MayUnpublish    func() bool   // whether the server has passed internals.TryDecoding; needed with Publication
 	LockTimeout     time.Duration // for one statement, default 1 s; if it is longer, readers queue up behind the waiting change
 	MaxReaderDelay  time.Duration // default 30 s: how long other sessions may block a batch before they are terminated
@@ -51,14 +51,13 @@ type Config struct {
 	// DDL applies a schema change at its place in the transaction. It must not commit.
 	// The caller restores the session's settings afterwards.
 	DDL func(ctx context.Context, conn *pgx.Conn, content []byte) error
-	// Guess runs a schema change that the leader has only begun, in the same way; nil: none is.
+	// Guess runs a schema change that the leader has only begun, in the same way. If it is nil, no guess is run.
 	Guess func(ctx context.Context, conn *pgx.Conn, content []byte) (Fulfils, error)
 	// Commands process messages whose prefix is entry.CommandPrefix and the key, in the
 	// same way as DDL. Messages without a key here are ignored.
 	Commands map[string]func(ctx context.Context, conn *pgx.Conn, content []byte) error
-	// States process messages of the same kind that describe a current state on which
-	// no row depends. The next message describes it again, so a repair skips those of
-	// the transactions that it undoes.
+	// States process messages of the same kind that describe a current state on which no row depends. The next
+	// message describes it again, so a repair skips the messages of the transactions that it undoes.
 	States map[string]func(ctx context.Context, conn *pgx.Conn, content []byte) error
 	// Marks applies sequence marks within the batch's transaction, at its end or before
 	// the next schema change.
@@ -71,9 +70,8 @@ type Config struct {
 	// AcceptMisfit is called for rows that lack a column of their table or have another type in it, which are then
 	// written with the column's default or converted. It may be told twice. Nil: they stop replay.
 	AcceptMisfit func(*ConflictError)
-	// SpareCommits reports whether sessions that wait in COMMIT for other regions must not
-	// be terminated, although they block a batch: others would see what no other region may
-	// have. Nil: they may be.
+	// SpareCommits reports whether sessions that wait in COMMIT for other regions must not be terminated, although
+	// they block a batch: others would see what no other region may have. If it is nil, they may be terminated.
 	SpareCommits func() bool
 
 	// PrefetchAlways has one session read ahead for updates and deletes also while the disk is not slow. That pays if
@@ -135,9 +133,9 @@ type Session struct {
 	blocker    atomic.Pointer[Blocker]
 	stepBegun  atomic.Pointer[time.Time] // see StandsStill
 
-	mu     sync.Mutex // held by Apply, Export and Close; taken before that of admin
+	mu     sync.Mutex // held by Apply, Export and Close; taken before admin.mu
 	ended  bool       // closed, by Close or after an error
-	using  *Shared    // that conn belongs to
+	using  *Shared    // the Shared that conn belongs to
 	conn   *pgx.Conn  // holds the origin; nil once closed, and between the turns in a Shared
 	reader *entry.Reader
 	plans  *planCache
@@ -145,7 +143,7 @@ type Session struct {
 
 	restoring  string // the query of afterCommand
 	notesMoves bool   // the database can note the moves of the origin: see position.go
-	unasked    bool   // it is known to keep no snapshot of the leader: see messages.go
+	unasked    bool   // the database is known to keep no snapshot of the leader: see messages.go
 
 	prefetcher *prefetch.Reader // nil in the holder of a Shared
 
@@ -228,8 +226,8 @@ func (c *Config) settings() map[string]string {
 	return settings
 }
 
-// planning lists what the planner must do without, so that its statistics decide nothing: see
-// lookup.go. Schema changes get it back, because they may run queries of their own.
+// planning lists what the planner must do without, so that its statistics decide nothing: see lookup.go. Schema
+// changes get these methods back, because they may run queries of their own.
 var planning = []string{"enable_seqscan", "enable_hashjoin", "enable_mergejoin", "enable_bitmapscan", "enable_incremental_sort", "enable_memoize"}
 
 // sortOff is only for statements that need it. A query of a catalog would read a whole index to avoid a sort.
@@ -470,7 +468,7 @@ func (s *Session) Close() {
 	s.AwaitRunning()
 	s.prefetcher.Close()
 	if s.cfg.Shared != nil {
-		return // its connections are those of the others, too
+		return // its connections also serve the other sessions
 	}
 	s.drop()
 	s.admin.mu.Lock()

@@ -26,12 +26,12 @@ type target struct {
 	casts        bool // users have redefined the cast of text to the type of a column, which statements for many rows need
 
 	owner uint32 // the role with whose rights rows are written; 0: those of the session
-	lends bool   // that role lacks some of them
+	lends bool   // the owner lacks some of the needed rights
 	// calls has the statements that confining has made, by the names of their functions.
 	calls map[string]*statement
 
-	// selfContained: all that is known of it is in its own definition and those of its sequences. It has no parent, no
-	// child, no type of the application and no expression in a column, an index or statistics.
+	// selfContained: all that is known of the table is in its own definition and in the definitions of its sequences.
+	// It has no parent, no child, no type of the application and no expression in a column, an index or statistics.
 	selfContained bool
 	prepared      []string // the names of its statements in the connection
 
@@ -70,7 +70,7 @@ type targetIndex struct {
 	exclusion bool
 	columns   []string // key columns
 
-	expressions string // these and the predicate, as a pg_node_tree
+	expressions string // the index's expressions and predicate, as a pg_node_tree
 }
 
 func (t *target) column(name string) *targetColumn {
@@ -100,7 +100,7 @@ func (t *target) from() string { return " FROM " + t.aliased() }
 // does not exist.
 func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*target, error) {
 	var partition, related bool
-	var computes bool // of values: for a generated column, or in an index or statistics
+	var computes bool // the table computes values: for a generated column, or in an index or statistics
 	t := &target{shown: schema + "." + name, name: pgx.Identifier{schema, name}.Sanitize()}
 	// Without OFFSET 0, PostgreSQL 18 may hash a whole catalog for an EXISTS, although sequential scans are off.
 	// Subqueries stand for joins, which cost more to plan.
@@ -197,9 +197,9 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 	return t, nil
 }
 
-// loadRoot makes the rows of a partition go through the topmost table above it that is
-// partitioned by the hash of an enum, or by another key that depends on OIDs. These differ
-// between databases, so here the same rows belong to other partitions.
+// loadRoot makes the rows of a partition go through the topmost table above it that is partitioned by the hash of
+// an enum, or by another key that depends on OIDs. OIDs differ between databases, so here the same rows belong to
+// other partitions.
 func (t *target) loadRoot(ctx context.Context, conn *pgx.Conn) error {
 	var schema, name string
 	err := queryRow(ctx, conn, `
@@ -218,8 +218,8 @@ func (t *target) loadRoot(ctx context.Context, conn *pgx.Conn) error {
 	return nil
 }
 
-// emptied refuses a TRUNCATE of only some of these partitions, because there is no way
-// to know here which rows they contained. The leader refuses that too, but earlier versions did not.
+// emptied refuses a TRUNCATE of only some of the partitions that loadRoot concerns, because there is no way to
+// know here which rows they contained. The leader refuses that too, but earlier versions did not.
 func (a *applier) emptied(targets []*target) error {
 	named := make(map[string]int)
 	for _, t := range targets {

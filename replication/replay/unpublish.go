@@ -16,10 +16,10 @@ import (
 // unpublished, and later commits in it would reach no other region. See Config.MayUnpublish.
 
 const (
-	// A batch is large from so many changes or bytes on.
+	// A batch is large if it has at least largeChanges changes or largeBytes bytes.
 	largeChanges = 5000
 	largeBytes   = 4 << 20
-	// unpublishEvery is after how many rows a batch tries again that has found the publication in use.
+	// unpublishEvery is after how many rows a batch retries if it has found the publication in use.
 	unpublishEvery = 20_000
 )
 
@@ -33,11 +33,11 @@ const unpublishSQL = `UPDATE pg_catalog.pg_publication SET pubinsert = false, pu
 // slotsOfOthers finds the replication slots of this database's own subscribers.
 const slotsOfOthers = `SELECT FROM pg_catalog.pg_replication_slots WHERE database = current_database() AND slot_name !~ '` + ownname.Slot + `'`
 
-// unpublishing is how far a batch has come with that.
+// unpublishing is how far a batch has come with keeping its rows out of the publication.
 type unpublishing struct {
 	wanted bool
 	done   bool
-	rows   int // that were written before it was done
+	rows   int // the rows that were written before the publication was turned off
 }
 
 func isLarge(batch []Transaction) bool {
