@@ -419,8 +419,7 @@ func (r *Replica) Persisted(now Instant, seq uint64) {
 	}
 }
 
-// persist adds a record to the next Ready. ownSlot says which part of it counts for
-// this replica as a proposer.
+// persist adds a record to the next Ready.
 func (r *Replica) persist(rec Record) {
 	r.pending.Persist = append(r.pending.Persist, rec)
 }
