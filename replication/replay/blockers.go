@@ -121,7 +121,8 @@ func (s *Session) endBlockers(ctx context.Context, end bool) (*Blocker, error) {
 	first := &Blocker{}
 	var query string
 	err = conn.QueryRow(ctx, `SELECT b.pid, coalesce(t.usename, ''), coalesce(t.application_name, ''), coalesce(t.state, ''), coalesce(left(t.query, 200), '')
-		FROM (`+blockersOfReplay+`) b LEFT JOIN pg_stat_activity t ON t.pid = b.pid LIMIT 1`, pid).Scan(&first.PID, &first.User, &first.Application, &first.State, &query)
+		FROM (`+blockersOfReplay+`) b LEFT JOIN pg_stat_activity t ON t.pid = b.pid LIMIT 1`, pid).
+		Scan(&first.PID, &first.User, &first.Application, &first.State, &query)
 	switch {
 	case errors.Is(err, pgx.ErrNoRows):
 		return nil, nil

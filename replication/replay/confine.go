@@ -69,8 +69,8 @@ func (t *target) confining() *statement {
 		if t.calls == nil {
 			t.calls = map[string]*statement{}
 		}
-		t.calls[function] = &statement{sql: "SELECT quorate." + function + "(" + parameter(1, "oid") + ", " + parameter(2, "text") + ", " + parameter(3, "text") + ", " + parameter(4, "int8") +
-			") WHERE " + sqltext.Literal(t.name) + " IS NOT NULL"}
+		t.calls[function] = &statement{sql: "SELECT quorate." + function + "(" + parameter(1, "oid") + ", " + parameter(2, "text") + ", " +
+			parameter(3, "text") + ", " + parameter(4, "int8") + ") WHERE " + sqltext.Literal(t.name) + " IS NOT NULL"}
 	}
 	return t.calls[function]
 }

@@ -141,7 +141,9 @@ func (a *applier) liftTable(t *target) error {
 		return err
 	}
 	a.lifts.tables = append(a.lifts.tables, before)
-	_, err = a.s.conn.Exec(a.ctx, "UPDATE pg_class SET relchecks = 0, relhastriggers = false, relhasrules = false, relispartition = relispartition AND $2 WHERE oid = $1", t.oid, t.siblings > 0)
+	_, err = a.s.conn.Exec(a.ctx,
+		"UPDATE pg_class SET relchecks = 0, relhastriggers = false, relhasrules = false, relispartition = relispartition AND $2 WHERE oid = $1",
+		t.oid, t.siblings > 0)
 	return err
 }
 

@@ -483,7 +483,8 @@ func (f *fallbackState) enableSkipDefaults(r refusal) { f.skippedDefaults = r.co
 
 // familySQL returns the columns of some tables and their heirs, whether one of them has rows, and the only elements of some arrays.
 const familySQL = `
-	WITH RECURSIVE family (oid) AS (SELECT to_regclass(n)::oid FROM unnest($1::text[]) n UNION SELECT i.inhrelid FROM pg_inherits i JOIN family f ON i.inhparent = f.oid)
+	WITH RECURSIVE family (oid) AS (SELECT to_regclass(n)::oid FROM unnest($1::text[]) n
+		UNION SELECT i.inhrelid FROM pg_inherits i JOIN family f ON i.inhparent = f.oid)
 	SELECT ARRAY (SELECT DISTINCT a.attname::text FROM family f JOIN pg_attribute a ON a.attrelid = f.oid),
 	       EXISTS (SELECT FROM family f WHERE pg_relation_size(f.oid) > 0),
 	       ARRAY (SELECT (v::text[])[1] FROM unnest($2::text[]) WITH ORDINALITY u (v, place) ORDER BY place)`

@@ -241,7 +241,8 @@ func (r refusal) index() string {
 func (a *applier) makeIdle(index string) error {
 	var table string
 	err := a.s.conn.QueryRow(a.ctx, `SELECT i.indrelid::regclass::text FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
-		WHERE c.oid = to_regclass($1) AND i.indisunique AND NOT c.relispartition AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.conindid = c.oid)`, index).Scan(&table)
+		WHERE c.oid = to_regclass($1) AND i.indisunique AND NOT c.relispartition
+			AND NOT EXISTS (SELECT FROM pg_constraint k WHERE k.conindid = c.oid)`, index).Scan(&table)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil
 	}

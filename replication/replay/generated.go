@@ -42,7 +42,8 @@ func (t *target) loadGenerated(ctx context.Context, conn *pgx.Conn) error {
 	if installed {
 		columns = "SELECT r.*, r.number <> ALL (u) FROM quorate.replayed_columns($1) r, quorate.unproved_columns($1) u"
 	}
-	rows, err := query(ctx, conn, `SELECT g.number, g.reported, g.proved, ARRAY (SELECT m[1]::int2 FROM pg_attrdef d, regexp_matches(d.adbin::text, ':varattno (\d+)', 'g') m
+	rows, err := query(ctx, conn, `SELECT g.number, g.reported, g.proved,
+		ARRAY (SELECT m[1]::int2 FROM pg_attrdef d, regexp_matches(d.adbin::text, ':varattno (\d+)', 'g') m
 		WHERE d.adrelid = $1 AND d.adnum = g.number) FROM (`+columns+`) g (number, reported, proved)`, t.oid)
 	if err == nil {
 		var number int16
@@ -191,7 +192,8 @@ func (pl *pipeline) changeColumns(table string, was, is ordinary) error {
 			if slices.Contains(change.except, column) {
 				continue
 			}
-			if err := pl.query(fmt.Sprintf(changeColumnSQL, change.flag, change.from, change.to), [][]byte{[]byte(table), []byte(column)}, expectation{anyRows: true}); err != nil {
+			if err := pl.query(fmt.Sprintf(changeColumnSQL, change.flag, change.from, change.to), [][]byte{[]byte(table), []byte(column)},
+				expectation{anyRows: true}); err != nil {
 				return err
 			}
 		}

@@ -281,7 +281,8 @@ func (p *plan) deleteRangesStatement() *statement {
 	return p.other("ranges", func() *statement {
 		array := p.cols[p.key[0]].typ + "[]"
 		functions := []string{"pg_catalog.unnest(" + parameter(1, array) + ")", "pg_catalog.unnest(" + parameter(2, array) + ")"}
-		return &statement{sql: "DELETE" + p.target.from() + " USING " + rowsFrom(functions, "u", []string{"low", "high"}) + " WHERE " + p.cols[p.key[0]].between("u.low", "u.high")}
+		return &statement{sql: "DELETE" + p.target.from() + " USING " + rowsFrom(functions, "u", []string{"low", "high"}) + " WHERE " +
+			p.cols[p.key[0]].between("u.low", "u.high")}
 	})
 }
 

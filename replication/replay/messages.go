@@ -90,7 +90,8 @@ func (s *Session) noteCommits(ctx context.Context, conn *pgx.Conn, batch []Trans
 
 // toldSettings are the settings that replay adopts. None changes how replay reads text:
 // what capture writes is read the same way under all of them.
-var toldSettings = []string{"TimeZone", "DateStyle", "IntervalStyle", "extra_float_digits", "bytea_output", "lc_time", "lc_numeric", "default_text_search_config"}
+var toldSettings = []string{"TimeZone", "DateStyle", "IntervalStyle",
+	"extra_float_digits", "bytea_output", "lc_time", "lc_numeric", "default_text_search_config"}
 
 // session adopts the settings of the session that wrote the rows which follow. They
 // stay until others arrive: tables without such a message do not depend on them.

@@ -179,7 +179,8 @@ func (pl *pipeline) refused(want *expectation, err error) error {
 	if !(isConflict(err) || want.confined && isCode(err, "42501")) || want.plan == nil {
 		return err
 	}
-	conflict := &ConflictError{Slot: want.slot, Table: want.plan.target.shown, Key: want.key, plan: want.plan, Want: fmt.Sprintf("%s %d row(s)", want.want, want.rows)}
+	conflict := &ConflictError{Slot: want.slot, Table: want.plan.target.shown, Key: want.key, plan: want.plan,
+		Want: fmt.Sprintf("%s %d row(s)", want.want, want.rows)}
 	if found, ok := countOf(err); ok && want.confined {
 		conflict.Found = found
 	} else {
@@ -254,7 +255,8 @@ func (pl *pipeline) copyIn(sql string, data []byte, want expectation) error {
 		case err != nil:
 			err = pl.refused(&want, err)
 		case tag.RowsAffected() != want.rows:
-			err = &ConflictError{Slot: want.slot, Table: want.plan.target.shown, Want: fmt.Sprintf("%s %d row(s)", want.want, want.rows), Found: strconv.FormatInt(tag.RowsAffected(), 10)}
+			err = &ConflictError{Slot: want.slot, Table: want.plan.target.shown, Want: fmt.Sprintf("%s %d row(s)", want.want, want.rows),
+				Found: strconv.FormatInt(tag.RowsAffected(), 10)}
 		}
 		copying <- err
 	}()

@@ -310,7 +310,8 @@ func (t *target) constrains(c *targetColumn) bool {
 
 func (x *targetIndex) reads(c *targetColumn) bool {
 	const wholeRow = ":varattno 0 "
-	return slices.Contains(x.columns, c.name) || strings.Contains(x.expressions, fmt.Sprintf(":varattno %d ", c.number)) || strings.Contains(x.expressions, wholeRow)
+	return slices.Contains(x.columns, c.name) || strings.Contains(x.expressions, fmt.Sprintf(":varattno %d ", c.number)) ||
+		strings.Contains(x.expressions, wholeRow)
 }
 
 func (a *applier) sendMerged(r *run) error {

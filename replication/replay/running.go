@@ -350,7 +350,8 @@ func (r *Running) admit(c *entry.Change) error {
 			r.changesSchema.Store(true)
 		}
 	case c.Prefix == entry.GeneratedPrefix, c.Prefix == entry.SequencePrefix:
-	case c.Prefix == entry.SessionPrefix || c.Prefix == entry.LargeObjectPrefix || c.Prefix == entry.AnalyzePrefix || c.Prefix == entry.TruncatedPrefix || c.Prefix == entry.PublishedPrefix:
+	case c.Prefix == entry.SessionPrefix || c.Prefix == entry.LargeObjectPrefix || c.Prefix == entry.AnalyzePrefix || c.Prefix == entry.TruncatedPrefix ||
+		c.Prefix == entry.PublishedPrefix:
 	case strings.HasPrefix(c.Prefix, entry.ReservedPrefix):
 		return fmt.Errorf("it has a message %s", c.Prefix)
 	}
@@ -449,7 +450,8 @@ func (r *Running) tryToEnd(ctx context.Context) error {
 	}
 	s.admin.mu.Lock()
 	defer s.admin.mu.Unlock()
-	_, err = pgsession.TerminateOwn(ctx, admin.PgConn(), "SELECT pid FROM pg_stat_get_activity($1) WHERE application_name = left($2, 63)", fmt.Sprint(s.replayPID.Load()), s.cfg.ApplicationName)
+	_, err = pgsession.TerminateOwn(ctx, admin.PgConn(), "SELECT pid FROM pg_stat_get_activity($1) WHERE application_name = left($2, 63)",
+		fmt.Sprint(s.replayPID.Load()), s.cfg.ApplicationName)
 	if err == nil {
 		_, err = admin.Exec(ctx, "SELECT pg_replication_origin_drop($1) WHERE pg_replication_origin_oid($1) IS NOT NULL", s.cfg.Origin)
 	}

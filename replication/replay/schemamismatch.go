@@ -291,7 +291,8 @@ func (a *applier) standIns() error {
 		if err != nil {
 			return err
 		}
-		a.s.cfg.Logger.Info("keeping the rows of a table created within EXPLAIN ANALYZE until its definition arrives", "slot", a.slot, "table", rel.Schema+"."+rel.Name)
+		a.s.cfg.Logger.Info("keeping the rows of a table created within EXPLAIN ANALYZE until its definition arrives", "slot", a.slot,
+			"table", rel.Schema+"."+rel.Name)
 	}
 	a.changes = math.MaxInt // up to the end of the transaction
 	return a.fill(made)

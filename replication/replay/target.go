@@ -128,11 +128,13 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 		return nil, fmt.Errorf("read the shape of table %s: %w", t.shown, err)
 	}
 	rows, err := query(ctx, conn, `
-		SELECT a.attname::text, a.attnum, a.atttypid, format_type(a.atttypid, -1), coalesce(b.typtype, y.typtype) IN ('b', 'e', 'r', 'm') AND y.typarray <> 0 AND y.typelem = 0 AND y.typdelim = ',',
+		SELECT a.attname::text, a.attnum, a.atttypid, format_type(a.atttypid, -1),
+			coalesce(b.typtype, y.typtype) IN ('b', 'e', 'r', 'm') AND y.typarray <> 0 AND y.typelem = 0 AND y.typdelim = ',',
 		       coalesce(b.oid, y.oid) IN ('bool'::regtype, 'int2'::regtype, 'int4'::regtype, 'int8'::regtype, 'oid'::regtype, 'date'::regtype,
 		                 'timestamp'::regtype, 'timestamptz'::regtype, 'uuid'::regtype, 'bytea'::regtype, '"char"'::regtype)
 		    OR y.typtype = 'e'
-		    OR coalesce(b.oid, y.oid) IN ('text'::regtype, 'varchar'::regtype) AND l.collisdeterministic AND y.typcollation IN ('"default"'::regcollation, a.attcollation),
+		    OR coalesce(b.oid, y.oid) IN ('text'::regtype, 'varchar'::regtype) AND l.collisdeterministic
+		      AND y.typcollation IN ('"default"'::regcollation, a.attcollation),
 		       y.typcollation IN (0, '"default"'::regcollation, a.attcollation)
 		       AND EXISTS (SELECT FROM pg_opclass o WHERE o.opcintype = coalesce(b.oid, y.oid) AND o.opcdefault AND o.opcnamespace = 'pg_catalog'::regnamespace
 		                      AND o.opcmethod = (SELECT oid FROM pg_am WHERE amname = 'btree')),
@@ -153,7 +155,8 @@ func loadTarget(ctx context.Context, conn *pgx.Conn, schema, name string) (*targ
 	// Include unique indexes of partitions, because they also apply to rows that are
 	// inserted through the root. The cast keeps the planner from reading all indexes in their order.
 	rows, err = query(ctx, conn, `
-		SELECT i.indexrelid, i.indisprimary AND i.indrelid = $1, NOT i.indimmediate, i.indpred IS NOT NULL OR i.indexprs IS NOT NULL OR i.indrelid <> $1 OR NOT i.indisvalid, i.indisunique, i.indisexclusion,
+		SELECT i.indexrelid, i.indisprimary AND i.indrelid = $1, NOT i.indimmediate,
+			i.indpred IS NOT NULL OR i.indexprs IS NOT NULL OR i.indrelid <> $1 OR NOT i.indisvalid, i.indisunique, i.indisexclusion,
 		       ARRAY (SELECT coalesce(a.attname::text, '') FROM generate_series(0, i.indnkeyatts - 1) k
 		                LEFT JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[k] ORDER BY k),
 		       concat(i.indexprs, i.indpred)

@@ -196,7 +196,8 @@ func (r *Region) Confirm() {
 	}
 	n, stranger := r.ledger.Confirmable()
 	if stranger != nil {
-		r.markForReseed(fmt.Sprintf("the commit of transaction %d at %s differs from the one in the log: the server was restored or replaced", stranger.Xid, stranger.EndLSN))
+		r.markForReseed(fmt.Sprintf("the commit of transaction %d at %s differs from the one in the log: the server was restored or replaced",
+			stranger.Xid, stranger.EndLSN))
 	}
 	if n == 0 {
 		r.noteObstacle()
@@ -345,8 +346,10 @@ func (c *connection) Intact() bool {
 	if !c.ledger.Looking {
 		return true
 	}
-	if c.flushed < c.redelivered || slices.ContainsFunc(c.shards.Running(), func(s *shard.Shard) bool { return !s.Account().Own.AllResent(c.resumptions, c.ledger.Seen) }) {
-		c.region.markForReseed(fmt.Sprintf("the server's WAL (up to %s when the sidecar connected) lacks effective commits of this database, the last of which ends at %s: it was restored or replaced", c.flushed, c.main.Account().Effective))
+	if c.flushed < c.redelivered ||
+		slices.ContainsFunc(c.shards.Running(), func(s *shard.Shard) bool { return !s.Account().Own.AllResent(c.resumptions, c.ledger.Seen) }) {
+		c.region.markForReseed(fmt.Sprintf("the server's WAL (up to %s when the sidecar connected) lacks effective commits of this database, "+
+			"the last of which ends at %s: it was restored or replaced", c.flushed, c.main.Account().Effective))
 		return false
 	}
 	c.ledger.Looking, c.ledger.Seen = false, nil
@@ -432,7 +435,8 @@ func (r *Region) torn(b capture.Begin, other string) {
 	}) {
 		return
 	}
-	r.markForReseed(fmt.Sprintf("transaction %d has written in shards %s and %s, past the fence", b.Xid, r.shards.Directory().LogOf(b.Schema).Name(), r.shards.Directory().LogOf(other).Name()))
+	r.markForReseed(fmt.Sprintf("transaction %d has written in shards %s and %s, past the fence", b.Xid, r.shards.Directory().LogOf(b.Schema).Name(),
+		r.shards.Directory().LogOf(other).Name()))
 }
 
 // adoptShards takes in the shards that only the database knows, where no other

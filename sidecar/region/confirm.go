@@ -213,7 +213,8 @@ type notWaiting struct {
 
 func (n notWaiting) String() string {
 	if ago := time.Since(n.seen); ago < notWaitingTold {
-		seen := fmt.Sprintf("a COMMIT returned %v ago before a majority of regions had it: its session has synchronous_commit = local or off, or someone cancelled its wait", ago.Round(time.Second))
+		seen := fmt.Sprintf("a COMMIT returned %v ago before a majority of regions had it: its session has synchronous_commit = local or off, "+
+			"or someone cancelled its wait", ago.Round(time.Second))
 		if n.settings != "" {
 			seen += "; " + n.settings
 		}
@@ -226,7 +227,8 @@ func (n notWaiting) String() string {
 // the other regions something, without waiting: parts of a comparison, roles, the log
 // level.
 func announces(body []byte) bool {
-	for _, prefix := range []string{entry.CommandPrefix + verify.Command, entry.GlobalsPrefix, entry.LevelPrefix, entry.AnalyzePrefix, entry.BuildsPrefix, entry.UnfinishedPrefix, entry.DatabasePrefix} {
+	for _, prefix := range []string{entry.CommandPrefix + verify.Command, entry.GlobalsPrefix, entry.LevelPrefix, entry.AnalyzePrefix, entry.BuildsPrefix,
+		entry.UnfinishedPrefix, entry.DatabasePrefix} {
 		if bytes.Contains(body, []byte(prefix)) {
 			return true
 		}

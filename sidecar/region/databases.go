@@ -119,7 +119,8 @@ func (c *connection) serveDatabase(ctx context.Context, d *database.Database) er
 		views.Due = d.Gauge.DueWithin(idleViewsEvery)
 	}
 	g.Go(func() error { return views.Run(ctx) })
-	for _, run := range []func(context.Context, *database.Database) error{c.sampleSequences, c.sendUnreported, repeatAnalyze, c.announceBuilds, c.fitBrakes, c.followLevel, c.shareSnapshots, hideSessions} {
+	for _, run := range []func(context.Context, *database.Database) error{c.sampleSequences, c.sendUnreported, repeatAnalyze, c.announceBuilds, c.fitBrakes,
+		c.followLevel, c.shareSnapshots, hideSessions} {
 		g.Go(func() error { return run(ctx, d) })
 	}
 	d.Builder.Run(ctx)

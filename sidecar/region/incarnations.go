@@ -236,7 +236,8 @@ func (r *Region) reseed(ctx context.Context, db *pgserver.Server, member *cluste
 	return member.MarkSound()
 }
 
-var errSeedingOutgrown = errors.New("seeding is begun again, because the log that follows the image would have filled the disk: if that repeats, give the log a larger disk")
+var errSeedingOutgrown = errors.New(
+	"seeding is begun again, because the log that follows the image would have filled the disk: if that repeats, give the log a larger disk")
 
 // watchBehind ends an incarnation when the other regions have truncated entries that
 // this one still needs, in the log of any shard.

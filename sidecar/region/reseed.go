@@ -185,7 +185,8 @@ func (r *Region) healDue(now time.Time, urgent bool) (wanted *shard.WantedImage,
 		return nil, ""
 	}
 	if next := replaystop.NextImage(r.stoppages.All(), now, urgent); now.Before(next) {
-		return nil, fmt.Sprintf("replay has stopped too often lately, so that the next re-seeding is not before %s: some statement that recurs on the leader cannot be replayed, please report it", next.Format(time.TimeOnly))
+		return nil, fmt.Sprintf("replay has stopped too often lately, so that the next re-seeding is not before %s: "+
+			"some statement that recurs on the leader cannot be replayed, please report it", next.Format(time.TimeOnly))
 	}
 	return &shard.WantedImage{Shard: stopped, Above: h.Stop.Slot}, ""
 }
@@ -257,7 +258,8 @@ func (r *Region) fetchImage(ctx context.Context, db *pgserver.Server, member *cl
 	}
 	switch {
 	case kept:
-		r.log.Info("copy of another region is complete: ending sessions and replacing the database", "peer_region", ready.image.From, "slot", ready.image.Base.Slot, "took", time.Since(begun))
+		r.log.Info("copy of another region is complete: ending sessions and replacing the database", "peer_region", ready.image.From, "slot", ready.image.Base.Slot,
+			"took", time.Since(begun))
 		return ready, nil
 	case loading.Err() != nil:
 		return nil, nil

@@ -133,8 +133,8 @@ func (c *connection) rewind(ctx context.Context, why string, from entry.LSN) err
 		c.region.database.defect = role.NoDefect
 		c.region.database.divergent, c.region.database.rewindable, c.region.held, c.region.rewindTries = "", false, false, 0
 	})
-	c.log.Info("database repaired: divergent transactions undone", "transactions", len(found.Commits), "rows", done.Touched, "restored", done.Restored, "tables", done.Tables,
-		"slot", c.session.Replay().Progress(), "discarded", file, "took", time.Since(begun))
+	c.log.Info("database repaired: divergent transactions undone", "transactions", len(found.Commits), "rows", done.Touched,
+		"restored", done.Restored, "tables", done.Tables, "slot", c.session.Replay().Progress(), "discarded", file, "took", time.Since(begun))
 	return errRewound
 }
 

@@ -143,7 +143,8 @@ func (r *Region) setUpInSteps(ctx context.Context, db *pgserver.Server, member *
 	st, unread := db.ReadState(setup, conn)
 	stop()
 	// A region that was in service does not stop because of another database: see guard.
-	if err := db.Check(setup, conn, preflight.CheckOptions{Guarded: st.Incarnation != 0, InService: st.Incarnation != 0, Adopts: r.adopts(member)}, func(preflight.Problem) {}); err != nil {
+	if err := db.Check(setup, conn, preflight.CheckOptions{Guarded: st.Incarnation != 0, InService: st.Incarnation != 0, Adopts: r.adopts(member)},
+		func(preflight.Problem) {}); err != nil {
 		return 0, err
 	}
 	if unread != nil {

@@ -93,10 +93,12 @@ func (r *Region) reportHealth(name string, now time.Time, p *health.Report) {
 	p.Add(health.Seeding, health.Of(r.seeding.String(), health.FollowStatus))
 	p.Add(health.RequestedSeedingFailed, health.Of(r.askedInVain(), health.ShowLog))
 	if u := r.unapplied; !u.since.IsZero() && now.Sub(u.since) > unappliedLong {
-		p.Add(health.RemoteApply, health.Of("commits with synchronous_commit = remote_apply wait for region "+u.region+", which has not applied them", health.ShowStatus))
+		p.Add(health.RemoteApply,
+			health.Of("commits with synchronous_commit = remote_apply wait for region "+u.region+", which has not applied them", health.ShowStatus))
 	}
 	r.reportLostFeatures(p)
-	p.Add(health.AsyncCommits, health.Of(r.notWaiting.String(), fixes.SearchServerLog.Text("canceling wait for synchronous replication")+"   # or its translation, if lc_messages is not English"))
+	p.Add(health.AsyncCommits, health.Of(r.notWaiting.String(),
+		fixes.SearchServerLog.Text("canceling wait for synchronous replication")+"   # or its translation, if lc_messages is not English"))
 	r.carried.Report(p)
 }
 
@@ -146,13 +148,16 @@ func (r *Region) exportMetrics(reg prometheus.Registerer) {
 	counter := func(name, help string, labels prometheus.Labels, v func() uint64) {
 		f.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help, ConstLabels: labels}, func() float64 { return float64(v()) })
 	}
-	counter("quorate_replay_retries_total", "Batches of replay that were begun again: another session held a lock, or a row or a schema change did not go through at once.",
+	counter("quorate_replay_retries_total",
+		"Batches of replay that were begun again: another session held a lock, or a row or a schema change did not go through at once.",
 		nil, func() uint64 { return r.shards.ReplayStats().Retries })
 	for _, reason := range pgsession.Reasons() {
 		counter("quorate_ended_sessions_total", "Sessions of clients that the sidecar ended. The log has a line for each, with the same reason.",
 			prometheus.Labels{"reason": reason.String()}, reason.Ended)
 	}
-	f.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_no_follower_seedable", Help: "1 while this region leads, no other database follows, and re-seeding fails."}, r.main.NoFollowerSeedable)
-	f.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_unreplicated_databases", Help: "Other databases of this region's server that hold tables, which are closed to writes, or that could not be checked."},
+	f.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_no_follower_seedable", Help: "1 while this region leads, no other database follows, and re-seeding fails."},
+		r.main.NoFollowerSeedable)
+	f.NewGaugeFunc(prometheus.GaugeOpts{Name: "quorate_unreplicated_databases",
+		Help: "Other databases of this region's server that hold tables, which are closed to writes, or that could not be checked."},
 		func() float64 { return float64(len(r.health.Current(health.OtherDatabases, time.Now()))) })
 }

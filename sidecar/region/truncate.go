@@ -45,7 +45,8 @@ func (c *connection) reportTruncationBlocker(ctx context.Context, kept bool, log
 	if *logged != k.PID {
 		*logged = k.PID
 		c.log.Warn("log cannot be truncated: a session keeps a transaction open that has written; end it if it does not finish",
-			"pid", k.PID, "user", k.User, "application", k.Application, "state", k.State, "transaction_open", k.Open.Round(time.Second), "last_query", k.Query.Round(time.Second))
+			"pid", k.PID, "user", k.User, "application", k.Application, "state", k.State, "transaction_open", k.Open.Round(time.Second),
+			"last_query", k.Query.Round(time.Second))
 	}
 	return nil
 }
@@ -56,7 +57,8 @@ func (c *connection) endDoomed(ctx context.Context) error {
 	if k == nil {
 		return nil
 	}
-	return c.endWriter(ctx, c.position, k, fmt.Sprintf("its transaction had been open for %v, and the log that region %s keeps for it is about to fill the disk", k.Open.Round(time.Second), c.cfg.Region))
+	return c.endWriter(ctx, c.position, k, fmt.Sprintf("its transaction had been open for %v, and the log that region %s keeps for it is about to fill the disk",
+		k.Open.Round(time.Second), c.cfg.Region))
 }
 
 // endWriter ends a session for the sake of the log, and tells its client and the operators why.
@@ -145,7 +147,8 @@ const resumedBytesMax = 64 << 20
 func (c *connection) resumption(ctx context.Context, asked *entry.LSN, pressed bool) (entry.LSN, error) {
 	var at, confirmed, now entry.LSN
 	var writers bool
-	if err := c.position.QueryRow(ctx, `SELECT (SELECT min(coalesce(s.restart_lsn, '0/0')) FROM pg_get_replication_slots() s WHERE s.slot_name = $1 OR starts_with(s.slot_name, $1 || '_d'))::text,
+	if err := c.position.QueryRow(ctx, `SELECT (SELECT min(coalesce(s.restart_lsn, '0/0'))
+		FROM pg_get_replication_slots() s WHERE s.slot_name = $1 OR starts_with(s.slot_name, $1 || '_d'))::text,
 			coalesce(confirmed_flush_lsn, '0/0')::text, pg_current_wal_insert_lsn()::text,
 			EXISTS (SELECT FROM pg_stat_activity WHERE backend_xid IS NOT NULL AND xact_start < clock_timestamp() - interval '1 second')
 		FROM pg_replication_slots WHERE slot_name = $1`, c.region.incarnationName()).Scan(&at, &confirmed, &now, &writers); err != nil {

@@ -57,7 +57,8 @@ func (c *connection) uncaptured(ctx context.Context, err error) error {
 	why, section := err.Error(), health.Undecodable
 	if tooLarge {
 		section = health.RowTooLarge
-		why = fmt.Sprintf("transaction %d wrote a row that PostgreSQL cannot send, because its text form is larger than 1 GiB (for example a bytea of more than 512 MiB): %v", ended.Begin.Xid, ended.Err)
+		why = fmt.Sprintf("transaction %d wrote a row that PostgreSQL cannot send, "+
+			"because its text form is larger than 1 GiB (for example a bytea of more than 512 MiB): %v", ended.Begin.Xid, ended.Err)
 	}
 	return c.discardCommit(ctx, ended.Begin, why, section)
 }

@@ -67,7 +67,8 @@ func (r *Region) endBlockers(ctx context.Context, db *pgserver.Server, conn *pgx
 		}
 		if b.Commits() {
 			closed = true
-			r.log.Warn("closing the database and terminating the sessions of its clients: a COMMIT that waits for this sidecar holds up the upgrade of schema quorate", b.LogAttrs()...)
+			r.log.Warn("closing the database and terminating the sessions of its clients: a COMMIT that waits for this sidecar holds up the upgrade of schema quorate",
+				b.LogAttrs()...)
 		}
 		ending, cancel := context.WithTimeout(ctx, endBlockerWithin)
 		defer cancel()

@@ -147,7 +147,8 @@ type observation struct {
 
 // askState is the query that the watchdog runs twice a second. It reads the list of sessions once, and calls the
 // functions behind PostgreSQL's views, whose joins would take most of its time.
-const askState = `SELECT pg_postmaster_start_time(), pg_conf_load_time(), pg_current_wal_flush_lsn()::text, current_setting('synchronous_standby_names'), a.*, d.*,
+const askState = `SELECT pg_postmaster_start_time(), pg_conf_load_time(), pg_current_wal_flush_lsn()::text,
+	current_setting('synchronous_standby_names'), a.*, d.*,
 		ARRAY(SELECT x FROM unnest($4::int8[]) x WHERE pg_visible_in_snapshot(x::text::xid8, quorate.own_snapshot())),
 		` + pgserver.PublicationMark + `
 	FROM (SELECT count(*) FILTER (WHERE application_name = $2 AND pid = ANY (senders) AND pid IS DISTINCT FROM ours) AS standbys,
@@ -171,7 +172,8 @@ func (w *watchdog) observe(ctx context.Context) (seen observation, err error) {
 	seen.proved = c.synchronous()
 	err = c.watch.QueryRow(ctx, askState,
 		catalog.DefaultPublication, c.cfg.Postgres.ApplicationName, c.region.incarnationName(), c.region.inSuspense(time.UnixMicro(c.mark.Run)),
-	).Scan(&seen.start, &seen.loadedAt, &flushed, &standbyNames, &seen.standbys, &sending, &commitWaits, &sessions, &databases, &logins, &visible, &seen.publication)
+	).Scan(&seen.start, &seen.loadedAt, &flushed, &standbyNames, &seen.standbys, &sending, &commitWaits, &sessions, &databases, &logins,
+		&visible, &seen.publication)
 	if err != nil {
 		return seen, whyEnded(ctx, err)
 	}

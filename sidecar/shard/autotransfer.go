@@ -198,7 +198,8 @@ func (tr *Transfers) handBack(ctx context.Context) error {
 			}
 			continue
 		}
-		pause, err := tr.transferFor(ctx, succession.HandBack, tr.shard.Preferred(), "the preferred region, "+tr.shard.Preferred()+", is fit to lead again", admin.TransferOptions{})
+		pause, err := tr.transferFor(ctx, succession.HandBack, tr.shard.Preferred(), "the preferred region, "+tr.shard.Preferred()+", is fit to lead again",
+			admin.TransferOptions{})
 		if err == nil {
 			tr.shard.log.Info("leadership handed back to the preferred region", "peer_region", tr.shard.Preferred(), "drain", pause.Drain, "took", pause.Total)
 			wait = handBackWaitMin

@@ -154,7 +154,8 @@ func (tr *Transfers) preference() paxosgroup.Preference {
 	return p
 }
 
-// followPreference keeps the group's preference at what the cluster record, main's log, the profiles, the comparison and the checks of the server say, until ctx ends.
+// followPreference keeps the group's preference at what the cluster record, main's log, the profiles,
+// the comparison and the checks of the server say, until ctx ends.
 func (tr *Transfers) followPreference(ctx context.Context) error {
 	var told *paxosgroup.Preference
 	for {

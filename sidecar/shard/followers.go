@@ -57,7 +57,8 @@ func (f followers) stranded() (text, fix string) {
 	if failing == nil {
 		return "", ""
 	}
-	return fmt.Sprintf("no other region can take over: no database follows, and re-seeding fails in %s. Keep this region running, and read the error in their HEALTH: %s",
+	return fmt.Sprintf(
+		"no other region can take over: no database follows, and re-seeding fails in %s. Keep this region running, and read the error in their HEALTH: %s",
 		strings.Join(failing, ", "), seeding.WayOutOf(tooOld)), health.ShowStatus
 }
 
@@ -107,7 +108,8 @@ func (f followers) slowFailover() string {
 	if lags == nil {
 		return ""
 	}
-	return fmt.Sprintf("a failover would have to wait for replay: every region that could take over is more than %v behind (%s)", admin.TakeOverLagMax, strings.Join(lags, ", "))
+	return fmt.Sprintf("a failover would have to wait for replay: every region that could take over is more than %v behind (%s)", admin.TakeOverLagMax,
+		strings.Join(lags, ", "))
 }
 
 // NoFollowerSeedable is the value of the metric: 1 while this region leads and has the alarm of followers.stranded.

@@ -69,7 +69,8 @@ func (se *Session) handOver(ctx context.Context, to paxosgroup.ReplicaID, why pa
 	var may bool
 	se.mu.Update(func() { may = se.shard.beginHandOver() })
 	if !may {
-		return h, fmt.Errorf("%w, because the database of region %s is about to be repaired, and the regions elect another leader: see paxosctl status", admin.ErrNotTransferred, se.cfg.Region)
+		return h, fmt.Errorf("%w, because the database of region %s is about to be repaired, and the regions elect another leader: see paxosctl status",
+			admin.ErrNotTransferred, se.cfg.Region)
 	}
 	if main {
 		defer se.conn.DrainGlobals(false)
@@ -303,10 +304,12 @@ func (o *openTransactions) holdClients(ctx context.Context, to string) (since, e
 func (o *openTransactions) gaveUp(cause error) error {
 	if o.wait.Paused {
 		return fmt.Errorf("%w, because %w. New transactions were held in vain, and region %s takes them again. A pause does not help if a transaction "+
-			"waits for a second connection, or if jobs use direct connections. Repeat the command with a longer --max-pause, or transfer with --force to end open transactions",
+			"waits for a second connection, or if jobs use direct connections. Repeat the command with a longer --max-pause, "+
+			"or transfer with --force to end open transactions",
 			admin.ErrNotTransferred, cause, o.shard.cfg.Region)
 	}
-	return fmt.Errorf("%w, because %w. Region %s still takes writes. Repeat the command with a longer --timeout or --max-pause, or with --force to end open transactions",
+	return fmt.Errorf(
+		"%w, because %w. Region %s still takes writes. Repeat the command with a longer --timeout or --max-pause, or with --force to end open transactions",
 		admin.ErrNotTransferred, cause, o.shard.cfg.Region)
 }
 

@@ -244,7 +244,8 @@ func heldUp(b *replay.Blocker, longer time.Duration) (text, fix string) {
 	if waited <= longer {
 		return "", ""
 	}
-	return fmt.Sprintf("replay has waited %v for a lock of session %d of user %s (application %q, %s)", waited.Round(time.Second), b.PID, b.User, b.Application, b.State),
+	return fmt.Sprintf("replay has waited %v for a lock of session %d of user %s (application %q, %s)", waited.Round(time.Second), b.PID, b.User,
+			b.Application, b.State),
 		fmt.Sprintf("SELECT pg_terminate_backend(%d);", b.PID)
 }
 
@@ -264,7 +265,8 @@ func (m *LagMeter) Measure(set *Set, now time.Time) (lag time.Duration) {
 		}
 		s.mu.Lock()
 		if st.Role == paxosgroup.Leader && s.role.state == admin.StateLeading {
-			lag = max(lag, m.shards[s].lag(st, s.followers(st), now, func(applied paxosgroup.Slot) time.Duration { return s.view.chosenAt.lag(applied, s.view.learned, now) }))
+			lag = max(lag, m.shards[s].lag(st, s.followers(st), now,
+				func(applied paxosgroup.Slot) time.Duration { return s.view.chosenAt.lag(applied, s.view.learned, now) }))
 		}
 		s.mu.Unlock()
 	}

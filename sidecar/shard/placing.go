@@ -101,7 +101,8 @@ func (s *Shard) Make(ctx context.Context, name string, schemas []string, leader 
 		if err := catalog.SchemasFor(ctx, se.ctl, schemas); err != nil {
 			return err
 		}
-		p := entry.Placement{Shard: name, Number: number, Step: entry.Made, Schemas: schemas, Leader: leader, Members: paxosgroup.EncodeMembership(se.group.Status().Membership.WithoutRecord())}
+		p := entry.Placement{Shard: name, Number: number, Step: entry.Made, Schemas: schemas, Leader: leader,
+			Members: paxosgroup.EncodeMembership(se.group.Status().Membership.WithoutRecord())}
 		if err := se.placeIn(ctx, ballot, &p, func() bool { return se.set.named(name) != nil && slices.Contains(se.set.running, se.set.named(name)) }); err != nil {
 			return err
 		}
@@ -515,7 +516,8 @@ func (se *Session) placeDue(ctx context.Context, conn *pgx.Conn, due []catalog.P
 
 // placedAs is the shard as the database records it, before its joins. The caller holds mu.
 func (s *Shard) placedAs() catalog.Placed {
-	return catalog.Placed{Name: s.name, Number: uint32(s.groupID), Schemas: s.placed.Joins.Except(s.placed.Schemas), Leader: s.placed.Leader, Apart: s.placed.Apart, Decided: uint64(s.placed.Decided)}
+	return catalog.Placed{Name: s.name, Number: uint32(s.groupID), Schemas: s.placed.Joins.Except(s.placed.Schemas), Leader: s.placed.Leader,
+		Apart: s.placed.Apart, Decided: uint64(s.placed.Decided)}
 }
 
 // When a shard is folded or unfolded, the region that takes its writes next must first apply
@@ -549,7 +551,8 @@ func AwaitNextWriter(ctx context.Context, from, to *Shard) error {
 				return nil
 			}
 			if ctx.Err() == nil {
-				why = fmt.Sprintf("region %s, which would take its writes, has not caught up with the log of %s (slot %d of %d, health: %s)", region, from.name, r.Applied, goal, r.Health)
+				why = fmt.Sprintf("region %s, which would take its writes, has not caught up with the log of %s (slot %d of %d, health: %s)", region, from.name,
+					r.Applied, goal, r.Health)
 			}
 		}
 		select {

@@ -484,11 +484,13 @@ func (s *Shard) awaited(chosen paxosgroup.Slot) string {
 	case s.role.state != admin.StatePromoting:
 		return ""
 	case !s.role.readsBack.IsZero():
-		return fmt.Sprintf("this region was elected and takes writes when its server has decoded what replay wrote, for %v so far", time.Since(s.role.readsBack).Round(time.Second))
+		return fmt.Sprintf("this region was elected and takes writes when its server has decoded what replay wrote, for %v so far",
+			time.Since(s.role.readsBack).Round(time.Second))
 	case s.role.applied >= chosen:
 		return ""
 	}
-	text := fmt.Sprintf("this region was elected and takes writes when its database has applied the log: %d of %s", s.role.applied, diagnosis.Counted(uint64(chosen), "slot"))
+	text := fmt.Sprintf("this region was elected and takes writes when its database has applied the log: %d of %s", s.role.applied,
+		diagnosis.Counted(uint64(chosen), "slot"))
 	if s.role.portion.slot > s.role.applied {
 		text += "; next is " + s.role.portion.String()
 	}

@@ -151,7 +151,8 @@ func (se *sending) learn(slot paxosgroup.Slot, p *entry.Payload) {
 	se.window = append(se.window, chosenPiece{slot, len(p.Body), int(p.Header.Changes)})
 	var bytes, changes int
 	for i, piece := range slices.Backward(se.window) {
-		if bytes, changes = bytes+piece.bytes, changes+piece.changes; bytes > unappliedBytesMax || changes > unappliedChangesMax || len(se.window)-i > unappliedPiecesMax {
+		if bytes, changes = bytes+piece.bytes, changes+piece.changes; bytes > unappliedBytesMax || changes > unappliedChangesMax ||
+			len(se.window)-i > unappliedPiecesMax {
 			se.due, se.window = piece.slot, slices.Delete(se.window, 0, i+1)
 			return
 		}

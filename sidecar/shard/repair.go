@@ -96,7 +96,8 @@ func (r *replayer) repairFrom(ctx context.Context, region string, tx replay.Tran
 		return err
 	}
 	r.mu.Update(func() { r.shard.setApplied(max(r.shard.role.applied, slot)) })
-	r.shard.log.Info("rows restored from another region", "peer_region", region, "slot", slot, "rows", done.Touched, "restored", done.Restored, "took", time.Since(begun))
+	r.shard.log.Info("rows restored from another region", "peer_region", region, "slot", slot, "rows", done.Touched, "restored", done.Restored,
+		"took", time.Since(begun))
 	return nil
 }
 

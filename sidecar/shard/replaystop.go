@@ -44,7 +44,8 @@ type Halt struct {
 }
 
 // errImageRoles stands for the refusal of an entry whose reason a restart has lost.
-var errImageRoles = &pgconn.PgError{Severity: "ERROR", Code: "55000", Message: "the server has roles of an interrupted load that cannot be set back, so the region needs a new copy"}
+var errImageRoles = &pgconn.PgError{Severity: "ERROR", Code: "55000",
+	Message: "the server has roles of an interrupted load that cannot be set back, so the region needs a new copy"}
 
 // missingRole returns err if it says that a role does not or should not exist, and otherwise nil.
 func missingRole(err error) error {

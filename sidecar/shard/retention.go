@@ -247,7 +247,8 @@ func (s *Shard) checkBudget(ctx context.Context, member *cluster.Member, now tim
 		s.log.Error("database given up, because the log that is kept for it is about to fill the disk: it will be re-seeded", "bytes", r.Bytes)
 	}
 	if yield.Images {
-		s.log.Warn("image given up, because the log that is kept for it is about to fill the disk: it is begun again; if that repeats, give the log a larger disk", "bytes", r.Bytes)
+		s.log.Warn("image given up, because the log that is kept for it is about to fill the disk: it is begun again; if that repeats, give the log a larger disk",
+			"bytes", r.Bytes)
 		s.space.holds.Yield(s.space.disk.CutTo(r.Budget.Brink))
 	}
 	return yield, nil

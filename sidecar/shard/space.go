@@ -337,7 +337,8 @@ func (s *Shard) shedPieces() {
 	if largest == nil {
 		return
 	}
-	s.log.Warn("running transactions keep more of the log than a quorum has room for: their pieces are given up", "room", room, "largest", largest.xid, "bytes", largest.bytes)
+	s.log.Warn("running transactions keep more of the log than a quorum has room for: their pieces are given up", "room", room, "largest", largest.xid,
+		"bytes", largest.bytes)
 	if largest.bytes > room/blamedParts && !s.cfg.Log.SpareTransactions {
 		s.admission.oversized = &OversizedError{Xid: largest.xid, Room: room}
 		select {

@@ -186,7 +186,8 @@ func (s *Shard) problems(r *admin.RegionStatus, st paxosgroup.Status) *health.Re
 			}
 		}
 		if n := len(leaderless); n > leaderlessShown {
-			p.Add(health.ShardNeverLed, health.Of(fmt.Sprintf("shards %s and %s have no leader yet", strings.Join(leaderless[:leaderlessShown], ", "), diagnosis.Counted(n-leaderlessShown, "other")), health.ShowLog))
+			p.Add(health.ShardNeverLed, health.Of(fmt.Sprintf("shards %s and %s have no leader yet", strings.Join(leaderless[:leaderlessShown], ", "),
+				diagnosis.Counted(n-leaderlessShown, "other")), health.ShowLog))
 		} else {
 			for _, name := range leaderless {
 				p.Add(health.ShardNeverLed, health.Of(fmt.Sprintf("shard %s has no leader yet", name), health.ShowLog))
@@ -196,9 +197,11 @@ func (s *Shard) problems(r *admin.RegionStatus, st paxosgroup.Status) *health.Re
 	room := seeding.Mebibytes(float64(s.cfg.Log.SegmentBytes))
 	switch full, low := s.space.reportedRoom(); {
 	case full:
-		p.Add(health.LogDiskFull, health.Of("the disk of "+s.cfg.Log.Where()+" is full: this region neither votes nor leads until "+room+" are free there; it then continues by itself", s.showDisk()))
+		p.Add(health.LogDiskFull, health.Of(
+			"the disk of "+s.cfg.Log.Where()+" is full: this region neither votes nor leads until "+room+" are free there; it then continues by itself", s.showDisk()))
 	case low:
-		p.Add(health.LogDiskFull, health.Of("the disk of "+s.cfg.Log.Where()+" has no room for the next file of the log: free "+room+", or this region soon neither votes nor leads", s.showDisk()))
+		p.Add(health.LogDiskFull, health.Of(
+			"the disk of "+s.cfg.Log.Where()+" has no room for the next file of the log: free "+room+", or this region soon neither votes nor leads", s.showDisk()))
 	}
 	switch {
 	case r.Role == admin.RoleLeader && s.awaited(st.Chosen) != "": // it applies the log before it opens its term, so it has no lease yet
@@ -219,7 +222,8 @@ func (s *Shard) problems(r *admin.RegionStatus, st paxosgroup.Status) *health.Re
 	}
 	p.Add(health.Promoting, health.Of(s.awaited(st.Chosen), health.FollowStatus))
 	if len(s.cfg.Current().RemoteApplyRegions) > 0 && s.set.severalLogs() {
-		p.Add(health.RemoteApply, health.Of("remote_apply_regions has no effect beside shards: take it out of region.yaml in every region", "paxosctl cluster set remote_apply_regions= # if the cluster has a record"))
+		p.Add(health.RemoteApply, health.Of("remote_apply_regions has no effect beside shards: take it out of region.yaml in every region",
+			"paxosctl cluster set remote_apply_regions= # if the cluster has a record"))
 	}
 	if s.role.held {
 		p.Add(health.ReplayHeld, health.Of(heldForImage, health.FollowStatus))
@@ -243,7 +247,8 @@ func (s *Shard) problems(r *admin.RegionStatus, st paxosgroup.Status) *health.Re
 		case len(changes) > 0 && joining != "":
 			p.Add(health.Membership, health.Of("region "+joining+" gets its vote when it has caught up", health.FollowStatus))
 		case len(changes) > 0:
-			p.Add(health.Membership, health.Of("region.yaml differs from the cluster's membership; to apply it, run paxosctl member apply: "+strings.Join(changes, ", "), "paxosctl member apply --dry-run && paxosctl member apply"))
+			p.Add(health.Membership, health.Of("region.yaml differs from the cluster's membership; to apply it, run paxosctl member apply: "+strings.Join(changes, ", "),
+				"paxosctl member apply --dry-run && paxosctl member apply"))
 		}
 	}
 	return p
@@ -257,9 +262,11 @@ func (set *Set) Metrics() prometheus.Collector { return shardMetrics{set} }
 
 var (
 	shardWritableDesc = prometheus.NewDesc("quorate_shard_writable", "1: this region takes the writes of the shard.", []string{"shard"}, nil)
-	shardChosenDesc   = prometheus.NewDesc("quorate_shard_chosen_slot", "Highest slot of the shard's log that this region knows to be chosen.", []string{"shard"}, nil)
-	shardAppliedDesc  = prometheus.NewDesc("quorate_shard_applied_slot", "Slot up to which this region's database has the shard's log.", []string{"shard"}, nil)
-	shardLagDesc      = prometheus.NewDesc("quorate_shard_replay_lag_seconds", "Age of the oldest commit in the shard's log that this region's database lacks, or the time that replay needs to catch up if that is longer.", []string{"shard"}, nil)
+	shardChosenDesc   = prometheus.NewDesc("quorate_shard_chosen_slot", "Highest slot of the shard's log that this region knows to be chosen.",
+		[]string{"shard"}, nil)
+	shardAppliedDesc = prometheus.NewDesc("quorate_shard_applied_slot", "Slot up to which this region's database has the shard's log.", []string{"shard"}, nil)
+	shardLagDesc     = prometheus.NewDesc("quorate_shard_replay_lag_seconds", "Age of the oldest commit in the shard's log that this region's database lacks, "+
+		"or the time that replay needs to catch up if that is longer.", []string{"shard"}, nil)
 )
 
 // Describe implements prometheus.Collector.
@@ -277,7 +284,8 @@ func (m shardMetrics) Collect(out chan<- prometheus.Metric) {
 		if m.set.TakesWrites(s.name) {
 			writable = 1
 		}
-		for d, v := range map[*prometheus.Desc]float64{shardWritableDesc: writable, shardChosenDesc: float64(r.Chosen), shardAppliedDesc: float64(r.Applied), shardLagDesc: r.Lag.Seconds()} {
+		for d, v := range map[*prometheus.Desc]float64{shardWritableDesc: writable, shardChosenDesc: float64(r.Chosen), shardAppliedDesc: float64(r.Applied),
+			shardLagDesc: r.Lag.Seconds()} {
 			out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, s.name)
 		}
 	}

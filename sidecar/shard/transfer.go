@@ -96,7 +96,8 @@ func (tr *Transfers) transferFor(ctx context.Context, cause succession.Cause, to
 		leads := tr.shard.view.term.region
 		tr.shard.mu.Unlock()
 		if leads == tr.shard.cfg.Region {
-			return admin.Pause{}, fmt.Errorf("%w, because region %s did not take writes: %s. Region %s leads again", admin.ErrNotTransferred, to, tr.whyGaveUp(to), leads)
+			return admin.Pause{},
+				fmt.Errorf("%w, because region %s did not take writes: %s. Region %s leads again", admin.ErrNotTransferred, to, tr.whyGaveUp(to), leads)
 		}
 		if leads != to {
 			return admin.Pause{}, fmt.Errorf("leadership was handed to region %s, which did not take writes, and region %s leads now: %s", to, leads, tr.whyGaveUp(to))
@@ -124,7 +125,8 @@ type pausedError struct{ error }
 func (e pausedError) Unwrap() error { return e.error }
 
 // handInTurn is handLeadership for a planned transfer. It starts over if another transfer goes first, or a transaction slips in.
-func (tr *Transfers) handInTurn(ctx context.Context, cause succession.Cause, to string, why paxosgroup.Reason, open *openTransactions, urgent bool) (handedOver, error) {
+func (tr *Transfers) handInTurn(ctx context.Context, cause succession.Cause, to string, why paxosgroup.Reason, open *openTransactions,
+	urgent bool) (handedOver, error) {
 	for ; ; urgent = false {
 		turn, done, err := tr.turns.take(ctx, urgent)
 		if err != nil {
@@ -146,7 +148,8 @@ func (tr *Transfers) handInTurn(ctx context.Context, cause succession.Cause, to 
 // handLeadership transfers leadership to a region, which may still have to open its database for writes. near is how long
 // that region may take to catch up before writes stop. The end of turn interrupts only the waits that precede the
 // hand-over.
-func (tr *Transfers) handLeadership(ctx, turn context.Context, cause succession.Cause, to string, why paxosgroup.Reason, near time.Duration, open *openTransactions) (handedOver, error) {
+func (tr *Transfers) handLeadership(ctx, turn context.Context, cause succession.Cause, to string, why paxosgroup.Reason, near time.Duration,
+	open *openTransactions) (handedOver, error) {
 	st := tr.shard.group.Status()
 	if st.Role != paxosgroup.Leader {
 		return handedOver{}, &admin.NotLeaderError{Leader: tr.shard.Leader()}
@@ -471,7 +474,8 @@ func (set *Set) Relieve(ctx context.Context) error {
 	var g errgroup.Group
 	for _, t := range led {
 		g.Go(func() error {
-			if !t.Log.transfers.transferToAny(ctx, succession.Departure, t.Log.group.Status().Membership, "its database is about to be replaced by a copy of another region's") {
+			if !t.Log.transfers.transferToAny(ctx, succession.Departure, t.Log.group.Status().Membership,
+				"its database is about to be replaced by a copy of another region's") {
 				return fmt.Errorf("no other region takes over shard %s", t.Log.name)
 			}
 			return nil

@@ -172,7 +172,8 @@ func (s *Shard) truncate(ctx context.Context, member *cluster.Member, atMost pax
 		s.mu.Unlock()
 		return blocked, nil // an image that was begun meanwhile needs the entries, or a placement is not saved yet
 	}
-	f := cluster.Checkpoint{Incarnation: s.database.Incarnation(), Slot: to, LastForeign: s.view.ground.LastForeign, EffectiveLSN: s.view.ground.EffectiveLSN, Redelivered: max(redelivered, s.view.ground.Redelivered)}
+	f := cluster.Checkpoint{Incarnation: s.database.Incarnation(), Slot: to, LastForeign: s.view.ground.LastForeign, EffectiveLSN: s.view.ground.EffectiveLSN,
+		Redelivered: max(redelivered, s.view.ground.Redelivered)}
 	for _, t := range s.view.foreign {
 		if t.slot <= to {
 			f.LastForeign = t.term

@@ -490,7 +490,8 @@ func (cm *Commits) traceApply(work []replay.Transaction, incarnations []paxosgro
 			continue
 		}
 		cm.recent.Applied(paxosgroup.Slot(tx.Slot), incarnations[i], tx.Payload.Header, done)
-		cm.shard.set.tracer.Applied(cm.traced(incarnations[i], paxosgroup.Slot(tx.Slot), paxosgroup.Ballot{}, tx.Payload.Header), tracing.Interval{Start: begun, End: done})
+		cm.shard.set.tracer.Applied(cm.traced(incarnations[i], paxosgroup.Slot(tx.Slot), paxosgroup.Ballot{}, tx.Payload.Header),
+			tracing.Interval{Start: begun, End: done})
 	}
 }
 
