@@ -24,13 +24,18 @@ func repository(t *testing.T) fs.FS {
 	return os.DirFS(root)
 }
 
+// holdsNoSources reports whether an entry is a directory of built programs, foreign modules or hidden files.
+func holdsNoSources(name string, d fs.DirEntry) bool {
+	return d.IsDir() && name != "." && (name == "bin" || d.Name() == "node_modules" || strings.HasPrefix(d.Name(), "."))
+}
+
 func TestTestsWaitAndSkipInOneWay(t *testing.T) {
 	sources, read := repository(t), 0
 	err := fs.WalkDir(sources, ".", func(name string, d fs.DirEntry, err error) error {
 		switch dir := path.Dir(name); {
 		case err != nil:
 			return err
-		case d.IsDir() && name != "." && (name == "bin" || d.Name() == "node_modules" || strings.HasPrefix(d.Name(), ".")):
+		case holdsNoSources(name, d):
 			return fs.SkipDir
 		case path.Ext(name) != ".go" || dir == "test/skip" || dir == "test/eventually":
 			return nil
