@@ -305,15 +305,15 @@ func (w workReader) relations(s tokens) {
 	switch first := s.at(0); {
 	case first.is("copy") && s.at(1).identifier():
 		if s.has("from") {
-			w.target(s, 1, Inserts)
+			w.target(s, 1, Use{How: Inserts})
 		} else {
-			w.target(s, 1, Selects)
+			w.target(s, 1, Use{How: Selects, Planned: true, Dumps: true})
 		}
 		return
 	case first.is("truncate"):
 		for i := range s {
 			if s[i].isAny("truncate", ",") {
-				w.target(s, i+1, Truncates)
+				w.target(s, i+1, Use{How: Truncates})
 			}
 		}
 		return
@@ -337,22 +337,25 @@ func (w workReader) relations(s tokens) {
 }
 
 // targets finds the relations of INSERT, UPDATE, DELETE and MERGE. DEFAULT counts as a part of an insert.
-func (w *Work) targets(s tokens) {
+func (w workReader) targets(s tokens) {
 	upserts, defaults := s.has("conflict"), s.has("default")
 	var later Action // the writes that the rest of the statement names, as a MERGE or an upsert does
 	for i, t := range slices.Backward(s) {
 		switch next := s.at(i + 1); {
 		case t.isAny("insert", "default"):
 			if later |= Inserts; t.is("insert") && next.is("into") && upserts {
-				w.target(s, i+2, later)
+				w.target(s, i+2, Use{How: later})
 			} else if t.is("insert") && next.is("into") {
-				w.target(s, i+2, Inserts)
+				w.target(s, i+2, Use{How: Inserts})
 			}
 		case t.is("merge") && next.is("into"):
-			w.target(s, i+2, later|Scans)
+			w.target(s, i+2, Use{How: later | Scans})
+			if w.inPLpgSQL() && later == 0 { // the clause ends at THEN, before the actions
+				w.target(s, i+2, Use{How: Inserts | Updates | Deletes, Doubtful: true})
+			}
 		case t.is("delete"):
 			if later |= Deletes; next.is("from") {
-				w.target(s, i+2, Deletes|Scans)
+				w.target(s, i+2, Use{How: Deletes | Scans})
 			}
 		case t.is("update"):
 			how := Updates | Scans
@@ -360,21 +363,21 @@ func (w *Work) targets(s tokens) {
 				how |= Inserts
 			}
 			if later |= Updates; !next.is("set") && !s.at(i-1).isAny("for", "key", ".") {
-				w.target(s, i+1, how)
+				w.target(s, i+1, Use{How: how})
 			}
 		}
 	}
 }
 
-// target takes the relation of a command, whose name begins at an index. Only COPY selects from its target.
-func (w *Work) target(s tokens, i int, how Action) {
+// target takes the relation of a command, whose name begins at an index.
+func (w *Work) target(s tokens, i int, u Use) {
 	for s.at(i).isAny("table", "only", "binary", "(") {
 		i++
 	}
 	if s.at(i).identifier() {
 		r, _ := s.relationAt(i)
 		w.SetsPath = w.SetsPath || r.name == "pg_settings"
-		w.use(r, Use{How: how, Planned: how == Selects, Dumps: how == Selects})
+		w.use(r, u)
 	}
 }
 

@@ -95,3 +95,10 @@ func TestPlannedUses(t *testing.T) {
 		}
 	}
 }
+
+func TestMergeInRoutine(t *testing.T) {
+	w := AnalyzeRoutine("plpgsql", "BEGIN MERGE INTO t USING s ON true WHEN MATCHED THEN UPDATE SET n = 1; END").Works()[0]
+	if !slices.ContainsFunc(w.Uses, func(u Use) bool { return u.Name == NameOf("t") && u.How&Updates != 0 }) {
+		t.Errorf("no use fires the table's triggers: %+v", w.Uses)
+	}
+}
