@@ -100,7 +100,7 @@ func (p piece) eachMention(f func(Name)) {
 	for word := range strings.FieldsFuncSeq(p.text, func(r rune) bool { return r < utf8.RuneSelf && !isStart(byte(r)) && !isDigit(byte(r)) }) {
 		token{kind: keyword, text: word}.emit(true, f)
 		token{kind: quoted, text: word}.emit(true, f)
-		if BeginsWrite(word) { // the table's name may come from anywhere
+		if beginsWrite(word) { // the table's name may come from anywhere
 			f(AnyTarget)
 		} else if beginsSchemaChange(word) || isOneOf(word, "quorate") {
 			f(SchemaChange)
@@ -113,8 +113,8 @@ func (p piece) eachMention(f func(Name)) {
 	}
 }
 
-// BeginsWrite reports whether a word, in any case, may begin a command that fires triggers.
-func BeginsWrite(word string) bool {
+// beginsWrite reports whether a word, in any case, may begin a command that fires triggers.
+func beginsWrite(word string) bool {
 	return isOneOf(word, "insert", "update", "delete", "merge", "copy", "truncate")
 }
 
@@ -144,7 +144,7 @@ func (w *targets) see(t, next token, f func(Name)) {
 		})
 		w.expected = next.is(".") || t.escaped || isOneOf(word, "into", "from", "only", "binary")
 	}
-	if BeginsWrite(word) {
+	if beginsWrite(word) {
 		w.expected, w.truncates = true, w.truncates || isOneOf(word, "truncate")
 	}
 }

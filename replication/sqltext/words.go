@@ -116,7 +116,7 @@ func (a *Analysis) MayUse(words *Calls) (found bool) {
 	writes := false
 	EachWord(a.text, func(word string, end int) {
 		found = found || mayBeCall(a.text[end:]) && words.Has(Lower(word)) || writes && words.Writes(Lower(word))
-		writes = writes || BeginsWrite(word)
+		writes = writes || beginsWrite(word)
 	})
 	return found
 }
