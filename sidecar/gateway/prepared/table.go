@@ -200,7 +200,7 @@ func (t *Table[S]) Suppose() (undo func()) {
 }
 
 // Candidates returns the records that a name may have when the server runs the client's next message, the newest first. The
-// result is valid until the next call of Candidates or Sent.
+// result is valid until the next call of Candidates, Sent or Received.
 func (t *Table[S]) Candidates(target Target) []S {
 	var none S
 	found, s := t.candidates[:0], t.find(target)
@@ -258,6 +258,9 @@ func (t *Table[S]) Received(number uint64, kind byte, body []byte) {
 		if len(t.changes) == 0 && cap(t.changes) > changesKeptMax {
 			t.changes, t.candidates = nil, nil
 		}
+	}
+	if kind == pgwire.ReadyForQuery {
+		clear(t.candidates[:cap(t.candidates)]) // an idle session would keep the text of its last Query
 	}
 	switch {
 	case kind == pgwire.ReadyForQuery && string(body) == "I", kind == pgwire.CommandComplete && string(body) == "COMMIT\x00":
