@@ -40,6 +40,3 @@ func (s *Stream) Next(b []byte, wanted func(kind byte) int) (head []byte, whole 
 
 // Keeps reports whether Next has kept bytes for Join.
 func (s *Stream) Keeps() bool { return len(s.begun) > 0 }
-
-// InBody reports whether more of the current message is to come.
-func (s *Stream) InBody() bool { return s.left > 0 }
