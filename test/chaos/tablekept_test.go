@@ -206,7 +206,7 @@ var mutantsOfKeptSessions = []mutant{
 	{
 		name:   "the next leader answers a ROLLBACK",
 		breaks: "a transaction that has read a lost early commit ends without an error",
-		edits:  []edit{{"sidecar/gateway/tracker/loss.go", "Unconfirmed: t.status == inBlock", "Unconfirmed: !ON && t.status == inBlock"}},
+		edits:  []edit{{"sidecar/gateway/tracker/loss.go", "Unconfirmed: t.status == InBlock", "Unconfirmed: !ON && t.status == InBlock"}},
 		tests:  []string{"test/cluster TestRollbackAfterReadingALostCommit"},
 	},
 	{
