@@ -105,7 +105,7 @@ func (s *session) drawWrite() statement {
 	}
 	switch n := r.IntN(50); r.IntN(8) {
 	case 0:
-		return plain("UPDATE %s SET v = md5(v) WHERE n = %d RETURNING v", s.table, n)
+		return plain("UPDATE %s SET v = md5(v) WHERE n = %d RETURNING n", s.table, n)
 	case 1:
 		return plain("DELETE FROM %s WHERE n %% 7 = %d OR octet_length(v) > 1000", s.table, n%7)
 	case 2:
