@@ -13,6 +13,7 @@ var connecting = regexp.MustCompile(`\b(pgx|pgconn)\.Connect(Config|WithOptions)
 
 // mayConnect has the places that open sessions without package pgsession, and why.
 var mayConnect = map[string]string{
+	"replication/pgsession/tls.go":         "takes the TLS connection from an attempt that never becomes a session",
 	"replication/pgsession/login.go":       "it is the one way",
 	"replication/pgsession/version.go":     "it asks which settings a server has",
 	"sidecar/gateway/localserver/login.go": "the session is a client's",
