@@ -16,7 +16,10 @@
 // gets the notifications of other regions, from package notify. Package replicationslots stands between the
 // gateway and the server in the sessions of roles that may use the cluster's replication slots. Package databasecommand
 // has the leader make way for commands on databases. Package standby says what a follower must refuse, and package reach which
-// other shards a request reads. The sessions with one database share surveys and notifications (databases.go).
+// other shards a request reads. Package keepalive sets the options of a client's socket.
+//
+// All of these ask the same three sources: package prepared has a session's statements, sqltext.Analysis says what a text may do,
+// and package graph has the objects of the catalogs. The sessions with one database share its graph and its notifications (databases.go).
 //
 // A COMMIT normally waits in the server until a majority has it. Where it has not, four things can hold its
 // answer. The answer meets them in this order, the first three in the server's region:
