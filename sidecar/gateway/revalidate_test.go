@@ -106,3 +106,26 @@ func testDeferredStatements(t *testing.T, all *regions) {
 		}
 	}
 }
+
+// PostgreSQL crashes when it describes a FETCH whose cursor is gone. Drivers keep such statements in their caches.
+func TestPreparedFetchMoves(t *testing.T) {
+	t.Parallel()
+	all := start(t)
+	all.elect("r1")
+	conn := connect(t, all.dsn("r1", "client:secret", ""))
+	fetch := func() {
+		t.Helper()
+		var n int
+		postgrestest.Exec(t, conn, "BEGIN", "DECLARE c CURSOR FOR SELECT 7")
+		if err := conn.QueryRow(t.Context(), "/* cached */ FETCH 1 c").Scan(&n); err != nil || n != 7 {
+			t.Fatalf("FETCH gives %d: %v", n, err)
+		}
+		postgrestest.Exec(t, conn, "COMMIT")
+	}
+	fetch()
+	all.transfer(t, "r1", "r2", false)
+	fetch()
+	if got := port(t, conn); got != all.servers["r2"].Port {
+		t.Errorf("the session is with port %d", got)
+	}
+}

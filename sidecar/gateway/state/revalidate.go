@@ -1,10 +1,13 @@
 package state
 
 import (
+	"bytes"
 	"io"
+	"slices"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"quorate/replication/sqltext"
 	"quorate/sidecar/gateway/script"
 	"quorate/sidecar/gateway/tracker"
 	"quorate/sidecar/postgres/pgwire"
@@ -16,23 +19,24 @@ const notValid = "a statement that it has prepared is not valid any more"
 // out of reach at the moment, or their results have other columns than the client was told. The results are those
 // of Read.
 func (s *State) revalidate(conn io.ReadWriter, q *Question) (*State, error) {
-	var names []string
+	all := slices.Clone(s.prepared)
 	s.Deferred = map[string][]byte{}
 	for _, p := range s.prepared {
-		if names = append(names, p.name); p.statement == tracker.Placeholder {
+		if p.statement == tracker.Placeholder {
 			s.Deferred[p.name] = nil
 		}
 	}
 	s.unnamed = q.Unnamed
 	if s.unnamed != nil {
-		names = append(names, "")
+		text, _, _ := bytes.Cut(s.unnamed[1:], []byte{0}) // behind the empty name
+		all = append(all, prepared{statement: string(text)})
 	}
-	if len(names) == 0 {
+	if len(all) == 0 {
 		return s, nil
 	}
-	invalid, err := s.describe(conn, names, false)
+	invalid, err := s.describe(conn, all, false)
 	if err == nil && len(invalid) > 0 {
-		invalid, err = s.describe(conn, names, true)
+		invalid, err = s.describe(conn, all, true)
 	}
 	if err != nil {
 		return nil, err
@@ -47,16 +51,19 @@ func (s *State) revalidate(conn io.ReadWriter, q *Question) (*State, error) {
 
 // describe describes statements, together or each in a transaction of its own, and returns the transactions that
 // have failed.
-func (s *State) describe(conn io.ReadWriter, names []string, each bool) (failed map[int]bool, err error) {
+func (s *State) describe(conn io.ReadWriter, all []prepared, each bool) (failed map[int]bool, err error) {
 	var request script.Script
-	for i, name := range names {
+	for i, p := range all {
 		if i > 0 && each {
 			request.Sync()
 		}
 		if i == 0 || each {
 			request.Run(WithoutTimeout)
 		}
-		request.Add(&pgproto3.Describe{ObjectType: 'S', Name: name})
+		// PostgreSQL crashes when it describes a FETCH whose cursor is gone, and an idle session has no cursor that could move.
+		if words := sqltext.Identifiers(p.statement); len(words) == 0 || words[0] != "fetch" {
+			request.Add(&pgproto3.Describe{ObjectType: 'S', Name: p.name})
+		}
 	}
 	_, reported, err := request.Send(conn)
 	s.Reported = append(s.Reported, reported...)
