@@ -7,8 +7,6 @@ import (
 	"strings"
 	"unsafe"
 
-	"github.com/jackc/pgx/v5/pgproto3"
-
 	"quorate/replication/sqltext"
 	"quorate/sidecar/gateway/prepared"
 )
@@ -319,8 +317,11 @@ func (t *Tracker) put(s *statement) { t.table.Put(prepared.NameOf([]byte(s.Name)
 
 // parseBody returns the body of the Parse message that makes the statement, without its name.
 func (s Statement) parseBody() []byte {
-	message, _ := (&pgproto3.Parse{Query: s.Text, ParameterOIDs: s.Types}).Encode(nil) // the server has accepted these sizes
-	return message[min(len(message), headerBytes+1):]
+	body := binary.BigEndian.AppendUint16(append([]byte(s.Text), 0), uint16(len(s.Types))) // the server has accepted this count
+	for _, oid := range s.Types {
+		body = binary.BigEndian.AppendUint32(body, oid)
+	}
+	return body
 }
 
 // unusedUnnamed returns the server's unnamed statement, if the client has yet to use it. PostgreSQL does not list that
