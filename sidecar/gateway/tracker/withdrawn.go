@@ -150,6 +150,7 @@ func (t *Tracker) CatchUp() (own []byte) {
 	send := func(kind byte, body string) {
 		t.open.spilt = true // the next server must not get it as a request of the client
 		t.request(kind, []byte(body), false)
+		t.refusal = refusal{} // the server gets the message as it is, and Refuse must not replace the client's next one
 		own, w.through = append(own, pgwire.Frame(kind, []byte(body))...), t.requests.sent
 	}
 	text, status := "", t.status

@@ -31,3 +31,24 @@ func TestWithdrawInPieces(t *testing.T) {
 		}
 	}
 }
+
+// A Guard may object to the statement by which CatchUp fails a block, as a follower does under SERIALIZABLE. The client's next request passes.
+func TestCatchUpLeavesNoRefusal(t *testing.T) {
+	track := New(Options{})
+	track.Sent(pgwire.Frame(query, []byte("BEGIN\x00")))
+	track.Received(slices.Concat(pgwire.Frame(commandComplete, []byte("BEGIN\x00")), pgwire.Frame(readyForQuery, []byte{InBlock})))
+	track.UseGuard(func(m Message) []byte {
+		if bytes.HasPrefix(m.Body, []byte("SELECT")) {
+			return forgottenError
+		}
+		return nil
+	})
+	track.Withdraw(pgwire.Frame(query, []byte("SELECT 1\x00")))
+	if own := track.CatchUp(); !bytes.Contains(own, []byte(failingStatement)) {
+		t.Fatalf("the server gets %q", own)
+	}
+	rollback := pgwire.Frame(query, []byte("ROLLBACK\x00"))
+	if n := track.Sent(rollback); n != len(rollback) || !bytes.Equal(track.Refuse(rollback), rollback) {
+		t.Errorf("the ROLLBACK does not reach the server as it is: %d of its %d bytes were taken", n, len(rollback))
+	}
+}
