@@ -211,6 +211,7 @@ func (h *handler) Received(out []byte, m *serverconn.Message) []byte {
 		h.last = outcome{}
 		if err := h.finish(last.finish); err != nil {
 			h.conn.Fail()
+			h.over = true // a command that waits in precede may wake before End is called
 			m.Head, m.Whole = h.errorResponse(err, "FATAL"), true
 			return slices.Clip(out)
 		}
