@@ -205,6 +205,7 @@ func (g *Graph) with(changed map[string][]row) *Graph {
 	next := &Graph{parts: map[string]*part{}, digest: g.digest}
 	maps.Copy(next.parts, g.parts)
 	var removed, added part
+	differs := false // the digest of the whole stays the same if a row moves to another part
 	for number, rows := range changed {
 		old, digest := cmp.Or(g.parts[number], &part{}), digestOf(rows)
 		if digest == old.digest {
@@ -214,11 +215,11 @@ func (g *Graph) with(changed map[string][]row) *Graph {
 		if next.parts[number] = now; len(rows) == 0 {
 			delete(next.parts, number)
 		}
-		next.digest += digest - old.digest
+		next.digest, differs = next.digest+digest-old.digest, true
 		removed.objects, removed.edges = append(removed.objects, old.objects...), append(removed.edges, old.edges...)
 		added.objects, added.edges = append(added.objects, now.objects...), append(added.edges, now.edges...)
 	}
-	if next.digest == g.digest {
+	if !differs {
 		return g
 	}
 	next.objects = g.objects.with(removed.objects, added.objects, func(a, b *Object) int { return cmp.Compare(a.ID, b.ID) })
