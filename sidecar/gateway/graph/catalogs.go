@@ -64,10 +64,11 @@ const (
 )
 
 // sumOfVersions combines such texts v. The second term stands for what all parts depend on. Two servers may have the same OIDs and
-// transaction ids, as may a database and the copy that has replaced it.
+// transaction ids, as may a database and the copy that has replaced it. The path of a catalog has the OID of its database, and
+// needs no right to read pg_database.
 const sumOfVersions = `COALESCE(pg_catalog.sum(pg_catalog.hashtextextended(v.version, v.owner::pg_catalog.int8)), 0)
 	+ (SELECT pg_catalog.hashtextextended(pg_catalog.concat(
-		EXTRACT(epoch FROM pg_catalog.pg_postmaster_start_time()), ' ', (SELECT oid FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database()), ' ',
+		EXTRACT(epoch FROM pg_catalog.pg_postmaster_start_time()), ' ', pg_catalog.pg_relation_filepath('pg_catalog.pg_language'), ' ',
 		pg_catalog.array_agg(pg_catalog.concat(oid, lanname) ORDER BY oid)), 0) FROM pg_catalog.pg_language)`
 
 // writesMatter is true if a write to some table may change a session or another server. Otherwise ReadDeep needs no relation.

@@ -190,3 +190,14 @@ func TestAnotherServerIsReadWhole(t *testing.T) {
 		}
 	}
 }
+
+// The gateway asks in the sessions of clients, from which a shared server may hide the list of its databases.
+func TestReadingNeedsNoPrivilege(t *testing.T) {
+	t.Parallel()
+	c := start(t)
+	postgrestest.Exec(t, c.conn, "REVOKE SELECT ON pg_database FROM PUBLIC", "CREATE ROLE plain", "SET ROLE plain")
+	c.read(&Reader{})
+	if _, _, err := ReadDeep(c.ask); err != nil {
+		t.Error(err)
+	}
+}
