@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"sync"
 
 	"quorate/replication/sqltext"
 )
@@ -97,11 +98,11 @@ type Graph struct {
 	objects index[*Object]
 	edges   index[Edge]
 	parts   map[string]*part
-	digest  uint64
-}
+	digest  uint64 // the sum of the digests of all rows
 
-// Digest tells graphs apart.
-func (g *Graph) Digest() uint64 { return g.digest }
+	lentOnce   sync.Once
+	lentDigest uint64 // see Digest
+}
 
 // Object returns the object at the end of an edge. For an object of PostgreSQL that has only the ID.
 func (g *Graph) Object(id ID) *Object {

@@ -3,6 +3,8 @@ package graph
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"hash/fnv"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,14 +28,40 @@ func digestOf(rows []row) (sum uint64) {
 	return sum
 }
 
-// Fields returns the rows of the graph for Of, field by field.
+// isLent reports whether another region gets the rows of a kind. It only asks what its statements reach.
+func isLent(kind string) bool {
+	switch kind {
+	case "stands", "callable", "routine", "path", "stored", "transition", "word", "schema":
+		return true
+	}
+	_, isEdge := edgeKinds[kind]
+	return isEdge
+}
+
+// Fields returns the rows that Of needs, field by field, and always in the same order.
 func (g *Graph) Fields() (fields [][]byte) {
-	for _, p := range g.parts {
-		for _, r := range p.rows {
-			fields = append(fields, []byte(r.kind), []byte(r.number), []byte(r.name), []byte(r.text), []byte(r.detail))
+	for _, number := range slices.Sorted(maps.Keys(g.parts)) {
+		for _, r := range g.parts[number].rows {
+			if isLent(r.kind) {
+				fields = append(fields, []byte(r.kind), []byte(r.number), []byte(r.name), []byte(r.text), []byte(r.detail))
+			}
 		}
 	}
 	return fields
+}
+
+// Digest tells the Fields of graphs apart. A region of release 0.10 computes the same hash from the rows that it has borrowed, and
+// gets all rows again each second unless the two are equal.
+func (g *Graph) Digest() uint64 {
+	g.lentOnce.Do(func() {
+		digest := fnv.New64a()
+		for _, field := range g.Fields() {
+			digest.Write(field)
+			digest.Write([]byte{0})
+		}
+		g.lentDigest = digest.Sum64()
+	})
+	return g.lentDigest
 }
 
 // Of takes the Fields and the Digest of another region's graph.
@@ -43,7 +71,7 @@ func Of(fields [][]byte, digest uint64) *Graph {
 		rows = append(rows, row{string(f[0]), string(f[1]), string(f[2]), string(f[3]), string(f[4])})
 	}
 	g := new(Graph).with(map[string][]row{"": rows})
-	g.digest = digest
+	g.lentOnce.Do(func() { g.lentDigest = digest })
 	return g
 }
 

@@ -1,2 +1,2 @@
-// Package reachpb has the messages in which one region lends another its reach.Map.
+// Package reachpb has the messages in which one region lends another the rows of its graph.Graph.
 package reachpb
