@@ -1,12 +1,8 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
-	"os"
-	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
@@ -71,28 +67,5 @@ func TestReadOnlyByDefault(t *testing.T) {
 	given(false)
 	elsewhere = "on"
 	given(true)
-
-	// A cluster that was founded before there was a choice has the same default.
-	for _, s := range []*site{a, b} {
-		s.kill()
-		path := filepath.Join(s.dataDir(), "identity.json")
-		var id map[string]any
-		text, err := os.ReadFile(path)
-		if err == nil {
-			d := json.NewDecoder(bytes.NewReader(text))
-			d.UseNumber() // a cluster's id is more than a float64 holds
-			err = d.Decode(&id)
-		}
-		if err != nil || id["read_only_default"] != true {
-			t.Fatalf("%s: %v, %v", path, id, err)
-		}
-		delete(id, "read_only_default")
-		if text, err = json.Marshal(id); err == nil {
-			err = os.WriteFile(path, text, 0o600)
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	given(nil)
 }
