@@ -297,7 +297,8 @@ func (s *session) learnLevel() bool {
 }
 
 // askServer runs a statement whose rows have so many columns. What the client has prepared stays, and SHOW takes no snapshot.
-// Without an answer it returns when the session has ended, or has another server. The caller holds mu, which is free meanwhile.
+// Without an answer it returns when the session has ended or has another server, or when the client's request counts as cancelled.
+// The caller holds mu, which is free meanwhile.
 func (s *session) askServer(statement string, columns int) (rows [][]string, known bool) {
 	b, q := s.backend, s.askLocked(s.ctx)
 	s.reading.asks = true
@@ -308,8 +309,9 @@ func (s *session) askServer(statement string, columns int) (rows [][]string, kno
 	}
 	s.mu.Unlock()
 	rows, reported, err := run(q, statement)
-	if err == nil {
-		err = s.tell(reported)
+	cancelled := errors.Is(err, script.SQLState(refusal.CodeCancelled))
+	if err == nil || cancelled {
+		err = cmp.Or(s.tell(reported), err)
 	}
 	known = err == nil && len(rows) > 0 && !slices.ContainsFunc(rows, func(row []string) bool { return len(row) != columns })
 	gone := s.keeping != nil && err != nil && !script.IsSQLState(err)
@@ -319,13 +321,16 @@ func (s *session) askServer(statement string, columns int) (rows [][]string, kno
 		s.await(func(flow.Position) bool { return s.flow.Ended() || s.silent == b })
 		s.mu.Unlock()
 	}
-	q.end(known || gone)
+	q.end(known || gone || cancelled)
 	s.mu.Lock()
 	s.reading.asks = false
 	s.wake()
 	switch {
 	case known:
 		return rows, true
+	case cancelled: // The cancel was meant for the client's request, and was on its way when that arrived.
+		s.flow.Cancel()
+		s.cancelledAt = time.Now()
 	case gone:
 		s.await(func(flow.Position) bool { return s.flow.HasOutlasted(s.backend != b) })
 	default:

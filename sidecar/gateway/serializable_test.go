@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"context"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"quorate/deploy/sandbox/postgres/postgrestest"
 	"quorate/sidecar/gateway/refusal"
 	"quorate/test/eventually"
 )
@@ -25,7 +27,8 @@ func TestFollowerRefusesSerializableSnapshots(t *testing.T) {
 	for _, part := range []struct {
 		name string
 		run  func()
-	}{{"generated", s.generatedIsolation}, {"pipelines", s.isolationInPipelines}, {"defaults", s.isolationByDefault}, {"shards", s.isolationBesideShards}} {
+	}{{"generated", s.generatedIsolation}, {"pipelines", s.isolationInPipelines}, {"defaults", s.isolationByDefault},
+		{"cancels", s.cancelHitsTheQuestion}, {"shards", s.isolationBesideShards}} {
 		t.Run(part.name, func(t *testing.T) { s.t = t; part.run() })
 	}
 }
@@ -107,6 +110,27 @@ func (s *screenScene) isolationByDefault() {
 		s.expect(s.reader("r1", ""), "", "TABLE accounts")
 		s.exec(s.t, "ALTER "+target+" RESET default_transaction_isolation")
 		s.reload(s.t)
+	}
+}
+
+// cancelHitsTheQuestion cancels the query with which the gateway asks for the session's default. The client's request must fail instead.
+func (s *screenScene) cancelHitsTheQuestion() {
+	admin := postgrestest.Connect(s.t, s.servers["r2"], "app")
+	for _, first := range []string{"SET default_transaction_isolation = 'read committed'", "BEGIN; SELECT 'serializable'"} {
+		client := s.reader("r2", "")
+		s.expect(client, "", first)
+		postgrestest.Exec(s.t, admin, "BEGIN", "LOCK pg_depend")
+		client.send(extendedRequest("TABLE accounts")...)
+		eventually.NoError(s.t, time.Minute, "the question waits", func(ctx context.Context) error {
+			return admin.QueryRow(ctx, `SELECT pg_cancel_backend(pid) FROM pg_stat_clear_snapshot(), pg_stat_activity
+				WHERE usename = 'client' AND wait_event_type = 'Lock'`).Scan(new(bool))
+		})
+		client.send(&pgproto3.Sync{})
+		if got, _ := client.answer(); codeIn(got) != refusal.CodeCancelled {
+			s.t.Errorf("after %s the cancelled request gets %q", first, got)
+		}
+		postgrestest.Exec(s.t, admin, "ROLLBACK")
+		s.expect(client, "", "ROLLBACK", "TABLE accounts")
 	}
 }
 

@@ -22,7 +22,7 @@ import (
 // prepareWithin bounds the preparation of a command on a database.
 const prepareWithin = 2 * time.Minute
 
-var errCancelled = &pgconn.PgError{Code: "57014", Message: "canceling statement due to user request"}
+var errCancelled = &pgconn.PgError{Code: refusal.CodeCancelled, Message: "canceling statement due to user request"}
 
 // errUnreported refuses a relation whose definition would reach the log only after its COMMIT has returned.
 var errUnreported = &pgconn.PgError{Code: refusal.CodeNotSupported, Message: "cannot replicate a table or materialized view that is created within EXPLAIN ANALYZE",

@@ -13,6 +13,7 @@ import (
 // SQLSTATEs with which the gateway ends sessions. Drivers take the first three for a
 // reason to connect again.
 const (
+	CodeCancelled         = "57014"
 	CodeAdminShutdown     = "57P01"
 	CodeCannotConnectNow  = "57P03"
 	CodeConnectionFailure = "08006"
