@@ -67,6 +67,7 @@ func TestClientSocketsGetTheTCPSettings(t *testing.T) {
 			values []any
 			want   keepalive.Settings
 		}{
+			{sql: "SELECT set_config($1, $2, false)", values: []any{"tcp_keepalives_idle", "20"}, want: keepalive.Settings{20, 15, 2, 0}},
 			{sql: "SET tcp_keepalives_idle TO 30; SET SESSION tcp_user_timeout = '2 s'", want: keepalive.Settings{30, 15, 2, 2000}},
 			{sql: "SELECT set_config('tcp_keepalives_interval', $1, false)", values: []any{"3"}, want: keepalive.Settings{30, 3, 2, 2000}},
 			{sql: "SET tcp_keepalives_count = 0", want: keepalive.Settings{30, 3, 9, 2000}},

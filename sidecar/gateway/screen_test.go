@@ -210,6 +210,7 @@ func (s *screenScene) namesakes() {
 
 // protocol checks that a refusal is an error like the server's own.
 func (s *screenScene) protocol() {
+	s.expectBehind(s.reader("r2", ""), "SET search_path = eu", "TABLE orders")
 	client := s.reader("r2", "")
 	s.expect(client, "", "BEGIN")
 	s.expect(client, refusal.CodeNotSupported, "TABLE tokens")

@@ -95,6 +95,17 @@ func (s *screenScene) isolationInPipelines() {
 		}
 		s.expect(client, refusal.CodeNotSupported, "TABLE accounts")
 	}
+	s.expectBehind(s.reader("r2", ""), "SET default_transaction_isolation = serializable", "TABLE accounts")
+}
+
+// expectBehind sends two requests in one write. The first must pass, and the second must be refused.
+func (s *screenScene) expectBehind(client *rawClient, first, second string) {
+	s.t.Helper()
+	client.send(&pgproto3.Query{String: first}, &pgproto3.Query{String: second})
+	passed, _ := client.answer()
+	if refused, _ := client.answer(); codeIn(passed) != "" || codeIn(refused) != refusal.CodeNotSupported {
+		s.t.Errorf("%s gets %q, and %s behind it gets %q", first, passed, second, refused)
+	}
 }
 
 func (s *screenScene) isolationByDefault() {

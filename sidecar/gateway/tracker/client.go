@@ -33,6 +33,7 @@ type inbound struct {
 	gone      bool // the client has ended the session
 	invalid   bool // it has announced a message that PostgreSQL refuses for its length
 	stale     bool // Options.Watched may have changed
+	pauses    bool // the end of the request sets stale
 }
 
 func (in *inbound) between() bool { return in.have == 0 }
@@ -141,6 +142,9 @@ func (t *Tracker) request(kind byte, body []byte, cut bool) {
 	}
 	t.deferred.checked = false
 	t.up.stale = t.up.stale || endsRequest(kind) && t.mayHaveChanged()
+	if t.up.pauses && endsRequest(kind) {
+		t.up.stale, t.up.pauses = true, false
+	}
 }
 
 func (t *Tracker) beginsRequest(b []byte) bool {

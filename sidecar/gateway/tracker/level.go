@@ -62,6 +62,7 @@ func (t *Tracker) Stale(b []byte) bool { return t.up.stale && t.beginsRequest(b)
 // Refreshed says that the gateway has dealt with what Stale reports.
 func (t *Tracker) Refreshed() {
 	t.up.stale = false
+	t.up.pauses = t.up.pauses || t.screen != nil && !t.Settled()       // the server could not be asked, so the gateway has assumed a level
 	t.watch.pending = t.watch.pending && (t.Due() || t.status != Idle) // the end of a transaction may change it back
 }
 

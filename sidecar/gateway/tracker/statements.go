@@ -24,10 +24,11 @@ const (
 	endsSession                                // the session cannot outlast the loss of its transaction: see namesLock
 	listens                                    // it changes the session's channels
 	looksUpTypes
-	setsTCP       // see Options.SetsTCP
-	objectionable // the Screen had an objection when it was prepared
-	isDeferred    // the server has Placeholder instead
-	hasLostTypes  // the description of its parameters was too long to read
+	changesSetting // any setting, even for one transaction; only with a Screen
+	setsTCP        // see Options.SetsTCP
+	objectionable  // the Screen had an objection when it was prepared
+	isDeferred     // the server has Placeholder instead
+	hasLostTypes   // the description of its parameters was too long to read
 )
 
 // cacheBytesMax bounds the analyses that are cached.
@@ -153,6 +154,7 @@ func (t *Tracker) classify(s *statement, text []byte, parsed bool) {
 	if t.options.Keeps {
 		t.keeping(s, text, parsed)
 	}
+	s.mark(changesSetting, t.screen != nil && (words.Sets || words.Resets))
 	s.mark(objectionable, t.screen != nil && (s.Name != "" || words.Prepares) && t.objection(s) != nil)
 	if words.Prepares { // a DO block may prepare unseen, and a routine may execute unseen
 		t.hidden |= s.traits & (changesWatched | mutes | endsSession)
@@ -225,6 +227,8 @@ func (t *Tracker) runs(traits prepared.Traits, s *statement, values []byte) {
 	t.usage.mayMute = t.usage.mayMute || traits&mutes != 0
 	t.namedLock = t.namedLock || traits&endsSession != 0
 	t.turn.Channels = t.turn.Channels || traits&listens != 0
+	// The verdict on the next request may depend on the search path or the default isolation level, which only an idle server can tell.
+	t.up.pauses = t.up.pauses || traits&changesSetting != 0 && t.screen != nil && (t.usage.NamesSerializable || !t.screen.OnlyWords())
 	if traits&looksUpTypes != 0 {
 		t.types.lately, t.types.open = true, true
 	}

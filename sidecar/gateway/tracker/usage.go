@@ -69,7 +69,7 @@ func (u *Usage) statement(s *statement, words sqltext.Words, parsed bool) (e sql
 		return e
 	}
 	e = s.analysis.Effects()
-	s.mark(namesSetting, parsed && len(e.Parameters) > 0)
+	s.mark(namesSetting|setsTCP, parsed && len(e.Parameters) > 0)
 	u.add(e)
 	return e
 }
@@ -77,6 +77,7 @@ func (u *Usage) statement(s *statement, words sqltext.Words, parsed bool) (e sql
 // boundValues takes the body of a Bind in lower case, whose values may be names of settings.
 func (u *Usage) boundValues(lower []byte, cut bool) {
 	u.mayMute = u.mayMute || cut || bytes.Contains(lower, []byte(muteSetting))
+	u.namesTCP = u.namesTCP || bytes.Contains(lower, []byte("tcp_"))
 	u.NamesSerializable = u.NamesSerializable || bytes.Contains(lower, []byte("serializable"))
 	u.weakens = u.weakens || slices.ContainsFunc(Weakening, func(name string) bool { return bytes.Contains(lower, []byte(name)) })
 }
