@@ -43,7 +43,9 @@ type query struct {
 	locks     bool            // it has FOR UPDATE or a similar clause for all its relations
 	lockedOf  map[string]bool // the names after OF in such a clause
 	xmin      bool            // it uses a column of that name without its table,
-	otherXmin bool            // which may be an alias, a variable or the column of a join
+	otherXmin bool            // which may be a variable, or a column of a join or of another item of FROM
+	sortsXmin bool            // the bare name is an item of ORDER BY, GROUP BY or DISTINCT ON,
+	aliasXmin bool            // where a result of that name takes precedence
 }
 
 // bracket is where the reader of a statement stands within one pair of them.
@@ -56,6 +58,8 @@ type bracket struct {
 	joins    bool // USING begins the FROM clause of a DELETE or a MERGE
 	names    bool // its words name results, as in the list after an alias
 	combined bool // it has a UNION or the like, whose ORDER BY names results
+	selects  bool // the query begins in this bracket
+	sorts    bool // the reader is in the list of the query's ORDER BY, GROUP BY or DISTINCT ON
 }
 
 // queries returns the queries of a statement, each after the one that it is within, and the names that stand before .xmin in it.
@@ -75,7 +79,8 @@ func (ts tokens) queries() (all []*query, xminOf map[string]bool) {
 		switch {
 		case t.isAny("(", "["):
 			stack = append(stack, bracket{query: b.query, noFrom: before.isAny("extract", "substring", "trim", "overlay"), inFrom: expected, expects: expected,
-				names: b.inFrom && !expected && before.identifier() && !ts.at(i-2).isAny(",", ".", "from", "lateral")})
+				names: b.inFrom && !expected && before.identifier() && !ts.at(i-2).isAny(",", ".", "from", "lateral"),
+				sorts: before.is("on") && ts.at(i-2).is("distinct") || b.sorts && before.isAny("by", ",", "(", "rollup", "cube", "sets")})
 			if expected || i == 0 {
 				stack[len(stack)-1].outer = b.query
 			}
@@ -87,10 +92,10 @@ func (ts tokens) queries() (all []*query, xminOf map[string]bool) {
 			}
 			stack = stack[:max(1, len(stack)-1)]
 		case t.identifier() && t.text == "xmin" && !expected:
-			ts.noteXmin(i, b.query, xminOf, b.names || assigned > 0 && i <= assigned)
+			ts.noteXmin(i, b, xminOf, assigned > 0 && i <= assigned)
 		case before.isAny(".", "as") && !t.isAny("select", "table"): // any keyword can be a name there
 		case t.isAny("select", "perform", "values", "with", "table"):
-			*b = bracket{query: &query{within: b.outer}, outer: b.outer, expects: t.is("table"), combined: b.combined,
+			*b = bracket{query: &query{within: b.outer}, outer: b.outer, expects: t.is("table"), combined: b.combined, selects: true,
 				inFrom: t.is("with") && b.inFrom && !expected} // as in WITH ORDINALITY
 			all = append(all, b.query)
 		case t.is("from") && !b.noFrom && !before.isAny("distinct", "delete"), t.is("join"), t.is(",") && b.inFrom:
@@ -107,6 +112,7 @@ func (ts tokens) queries() (all []*query, xminOf map[string]bool) {
 		case t.is("set") && before.is("update"),
 			t.isAny("where", "group", "having", "window", "order", "limit", "offset", "fetch", "move", "for", "into", "loop", "returning"):
 			b.inFrom, b.noFrom, b.names = false, b.noFrom || t.isAny("fetch", "move"), b.combined && t.is("order")
+			b.sorts = b.selects && ts.at(i+1).is("by")
 		case expected && t.isAny("only", "lateral"):
 			b.expects = true
 		case expected && t.identifier():
@@ -156,9 +162,9 @@ func (ts tokens) noteCommon(i int, common map[string]int, recursive bool) {
 	}
 }
 
-// noteXmin takes the word xmin at an index. defined says that it stands in a list of names for results or variables.
+// noteXmin takes the word xmin at an index. assigned says that it stands in the list of variables after INTO.
 // The age and the commit time of a row are meant for the server that is asked.
-func (ts tokens) noteXmin(i int, q *query, xminOf map[string]bool, defined bool) {
+func (ts tokens) noteXmin(i int, b *bracket, xminOf map[string]bool, assigned bool) {
 	first, next := i, ts.at(i+1)
 	if next.isAny("(", ".") {
 		return
@@ -171,11 +177,26 @@ func (ts tokens) noteXmin(i int, q *query, xminOf map[string]bool, defined bool)
 	case first < i:
 		xminOf[ts.at(i-2).text] = true
 	case next.is("=") && (i == 0 || ts.at(i+2).is(">")), next.is(":") && ts.at(i+2).is("="): // a named argument, or an assignment
-	case defined || !before.precedesValue():
-		q.otherXmin = q.otherXmin || !q.xmin
+	case assigned:
+		b.otherXmin = b.otherXmin || !b.xmin
+	case b.names:
+		b.otherXmin = b.otherXmin || !b.combined
+	case !before.precedesValue():
+		b.aliasXmin = true
+	case b.sorts && before.isAny("by", ",", "(") && next.endsSortItem():
+		b.sortsXmin = true
 	default:
-		q.xmin = true
+		b.xmin = true
 	}
+}
+
+// readsXmin reports whether the name xmin, without a table, stands for a column of the query's relations.
+func (q *query) readsXmin() bool { return (q.xmin || q.sortsXmin && !q.aliasXmin) && !q.otherXmin }
+
+// endsSortItem reports whether a token ends an expression in ORDER BY, GROUP BY or DISTINCT ON.
+func (t token) endsSortItem() bool {
+	return t.kind == none || t.isAny(",", ")", "asc", "desc", "nulls", "using", "having", "window", "order", "limit", "offset", "fetch", "for",
+		"union", "intersect", "except", "into", "loop", "on", "returning", "with")
 }
 
 // precedesValue reports whether an expression may begin after a token. After any other token a name is an alias.

@@ -327,7 +327,7 @@ func (w workReader) relations(s tokens) {
 			if q.locks || q.lockedOf[cmp.Or(one.alias, one.name)] {
 				u.How |= Locks
 			}
-			u.Xmin = q.xmin && !q.otherXmin && !w.hidesXmin || xminOf[one.alias] || xminOf[one.name]
+			u.Xmin = q.readsXmin() && !w.hidesXmin || xminOf[one.alias] || xminOf[one.name]
 			w.use(one, u)
 		}
 		for _, one := range q.hidden {
