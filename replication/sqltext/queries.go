@@ -51,27 +51,32 @@ type query struct {
 // bracket is where the reader of a statement stands within one pair of them.
 type bracket struct {
 	*query
-	outer    *query // that has the bracket in its FROM clause
-	noFrom   bool   // FROM belongs to a function or to FETCH here
-	inFrom   bool
-	expects  bool // a relation
-	joins    bool // USING begins the FROM clause of a DELETE or a MERGE
-	names    bool // its words name results, as in the list after an alias
-	combined bool // it has a UNION or the like, whose ORDER BY names results
-	selects  bool // the query begins in this bracket
-	sorts    bool // the reader is in the list of the query's ORDER BY, GROUP BY or DISTINCT ON
+	outer     *query // that has the bracket in its FROM clause
+	noFrom    bool   // FROM belongs to a function or to FETCH here
+	inFrom    bool
+	expects   bool // a relation
+	joins     bool // USING begins the FROM clause of a DELETE or a MERGE
+	names     bool // its words name results, as in the list after an alias
+	combined  bool // it has a UNION or the like, whose ORDER BY names results
+	end       int  // the index of its last token
+	recursive bool // the reader is in the list of a WITH RECURSIVE
+	selects   bool // the query begins in this bracket
+	sorts     bool // the reader is in the list of the query's ORDER BY, GROUP BY or DISTINCT ON
 }
+
+// scope has the first and the last index at which the name of a WITH query hides a relation.
+type scope struct{ from, to int }
 
 // queries returns the queries of a statement, each after the one that it is within, and the names that stand before .xmin in it.
 func (ts tokens) queries() (all []*query, xminOf map[string]bool) {
 	all, xminOf = []*query{{}}, map[string]bool{}
-	stack, common := []bracket{{query: all[0]}}, map[string]int{}
-	recursive, closed, assigned := false, 0, 0 // the indexes at which the last run of closing brackets, and the last list after INTO, end
+	stack, common := []bracket{{query: all[0], end: len(ts)}}, map[string]scope{}
+	closed, assigned := 0, 0 // the indexes at which the last run of closing brackets, and the last list after INTO, end
 	for i := 0; i < len(ts); i++ {
 		t, before, b := ts[i], ts.at(i-1), &stack[len(stack)-1]
 		expected := b.expects
-		b.expects, recursive = false, recursive || t.is("recursive")
-		ts.noteCommon(i, common, recursive)
+		b.expects, b.recursive = false, b.recursive || t.is("recursive") && before.is("with")
+		ts.noteCommon(i, common, b)
 		if t.is("into") && i >= assigned {
 			for assigned = i + 1; ts.at(assigned).is("strict") || ts.at(assigned).isAny(",", ".") || ts.at(assigned+1).isAny(",", "."); assigned++ {
 			}
@@ -79,6 +84,7 @@ func (ts tokens) queries() (all []*query, xminOf map[string]bool) {
 		switch {
 		case t.isAny("(", "["):
 			stack = append(stack, bracket{query: b.query, noFrom: before.isAny("extract", "substring", "trim", "overlay"), inFrom: expected, expects: expected,
+				end:   ts.closing(i),
 				names: b.inFrom && !expected && before.identifier() && !ts.at(i-2).isAny(",", ".", "from", "lateral"),
 				sorts: before.is("on") && ts.at(i-2).is("distinct") || b.sorts && before.isAny("by", ",", "(", "rollup", "cube", "sets")})
 			if expected || i == 0 {
@@ -95,7 +101,7 @@ func (ts tokens) queries() (all []*query, xminOf map[string]bool) {
 			ts.noteXmin(i, b, xminOf, assigned > 0 && i <= assigned)
 		case before.isAny(".", "as") && !t.isAny("select", "table"): // any keyword can be a name there
 		case t.isAny("select", "perform", "values", "with", "table"):
-			*b = bracket{query: &query{within: b.outer}, outer: b.outer, expects: t.is("table"), combined: b.combined, selects: true,
+			*b = bracket{query: &query{within: b.outer}, outer: b.outer, expects: t.is("table"), combined: b.combined, selects: true, end: b.end,
 				inFrom: t.is("with") && b.inFrom && !expected} // as in WITH ORDINALITY
 			all = append(all, b.query)
 		case t.is("from") && !b.noFrom && !before.isAny("distinct", "delete"), t.is("join"), t.is(",") && b.inFrom:
@@ -118,9 +124,9 @@ func (ts tokens) queries() (all []*query, xminOf map[string]bool) {
 		case expected && t.identifier():
 			var one relation
 			one, i = ts.relationAt(i)
-			switch from, named := common[one.name]; {
+			switch hides, named := common[one.name]; {
 			case ts.at(i + 1).is("("):
-			case !named || i < from || one.schema != "":
+			case !named || i < hides.from || i > hides.to || one.schema != "":
 				b.relations = append(b.relations, one)
 			default:
 				b.hidden = append(b.hidden, one)
@@ -140,8 +146,8 @@ func (ts tokens) noteLock(i int, q *query) {
 	}
 }
 
-// noteCommon notes the name of a WITH query that stands at an index, with the index from which it hides a relation.
-func (ts tokens) noteCommon(i int, common map[string]int, recursive bool) {
+// noteCommon notes the name of a WITH query that stands at an index, with its scope.
+func (ts tokens) noteCommon(i int, common map[string]scope, b *bracket) {
 	if !ts[i].identifier() || !ts.at(i-1).isAny("with", "recursive", ",") {
 		return
 	}
@@ -154,11 +160,11 @@ func (ts tokens) noteCommon(i int, common map[string]int, recursive bool) {
 	}
 	for j++; ts.at(j).isAny("not", "materialized"); j++ {
 	}
-	if _, known := common[ts[i].text]; known || !ts.at(j).is("(") {
+	if outer, known := common[ts[i].text]; known && i <= outer.to || !ts.at(j).is("(") {
 		return
 	}
-	if common[ts[i].text] = ts.closing(j); recursive {
-		common[ts[i].text] = 0
+	if common[ts[i].text] = (scope{ts.closing(j), b.end}); b.recursive {
+		common[ts[i].text] = scope{i, b.end}
 	}
 }
 
