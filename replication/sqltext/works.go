@@ -111,6 +111,7 @@ func workOf(p piece) (w Work) {
 	p.walk(func(p piece) bool {
 		return p.certainty == certain || p.certainty == planned && (w.Opaque || p.procedural)
 	}, w.read)
+	w.SetsIsolation = w.SetsIsolation || w.Opaque
 	return w
 }
 
@@ -376,7 +377,9 @@ func (w *Work) target(s tokens, i int, u Use) {
 	}
 	if s.at(i).identifier() {
 		r, _ := s.relationAt(i)
-		w.SetsPath = w.SetsPath || r.name == "pg_settings"
+		if r.name == "pg_settings" {
+			w.SetsPath, w.SetsIsolation = true, true
+		}
 		w.use(r, u)
 	}
 }
@@ -395,6 +398,7 @@ func (w workReader) calls(s tokens) {
 		case c.name == "set_config":
 			name, constant := c.rest.argument(0).constant()
 			w.SetsPath = w.SetsPath || !constant
+			w.SetsIsolation = w.SetsIsolation || !constant && !c.rest.argument(2).isTrue() // a local default ends before any transaction takes it
 			w.sets(name)
 			continue
 		case c.name == "table_to_xml" || c.name == "table_to_xml_and_xmlschema":

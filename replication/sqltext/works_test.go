@@ -104,6 +104,19 @@ func TestPlannedUses(t *testing.T) {
 	}
 }
 
+func TestSetsIsolation(t *testing.T) {
+	for text, want := range map[string]bool{
+		"SET default_transaction_isolation = serializable": true, `SET U&"default_transaction_isol\0061tion" = serializable`: true,
+		"SELECT set_config($1, $2, false)": true, "SELECT set_config('default_' || a, b, $1)": true, "UPDATE pg_settings SET setting = $1": true,
+		"DO $$BEGIN EXECUTE a; END$$":     true,
+		"SELECT set_config($1, $2, true)": false, "SELECT set_config('a.b', $1, false)": false, "SET search_path = s": false, "SELECT f(n) FROM t": false,
+	} {
+		if got := Analyze(text, false).Works()[0].SetsIsolation; got != want {
+			t.Errorf("%s: SetsIsolation is %t", text, got)
+		}
+	}
+}
+
 func TestMergeInRoutine(t *testing.T) {
 	w := AnalyzeRoutine("plpgsql", "BEGIN MERGE INTO t USING s ON true WHEN MATCHED THEN UPDATE SET n = 1; END").Works()[0]
 	if !slices.ContainsFunc(w.Uses, func(u Use) bool { return u.Name == NameOf("t") && u.How&Updates != 0 }) {
