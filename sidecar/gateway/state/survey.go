@@ -153,8 +153,8 @@ func (o *objects) add(g *graph.Graph, trait graph.Trait, by ways) {
 		if one.User != "" && by == byAnyUser {
 			o.unasked = append(o.unasked, fmt.Sprintf("routine %s (used by %s)", routine, one.User))
 		}
-		if one.EventTrigger != "" && by == byAnyUser {
-			o.event = fmt.Sprintf("routine %s (of event trigger %s)", routine, one.EventTrigger)
+		if one.EventTrigger != "" && by == byAnyUser && !isOwn(one) {
+			o.event = cmp.Or(o.event, fmt.Sprintf("routine %s (of event trigger %s)", routine, one.EventTrigger)) // later ones may only fire the first
 			pushCallers(routine, sqltext.SchemaChange)
 		}
 		for _, e := range g.Into(one) {
@@ -171,6 +171,11 @@ func (o *objects) add(g *graph.Graph, trait graph.Trait, by ways) {
 	slices.SortStableFunc(o.tables, table.compare)
 	o.routines, o.unasked = slices.Compact(o.routines), slices.Compact(o.unasked)
 	o.tables = slices.CompactFunc(o.tables, func(a, b table) bool { return a.name == b.name })
+}
+
+// isOwn reports whether a routine is one that Quorate installs outside its own schemas.
+func isOwn(routine *graph.Object) bool {
+	return routine.Schema == "pg_catalog" && strings.HasPrefix(routine.Name, "quorate_")
 }
 
 // runs reports whether a call of a routine, or a write to a relation, may take an edge as a call or a write too.

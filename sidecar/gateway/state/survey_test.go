@@ -16,6 +16,10 @@ func TestEventTriggersCountForSchemaChanges(t *testing.T) {
 			$$DECLARE one text; BEGIN FOR one IN SELECT command FROM grants LOOP EXECUTE one; END LOOP; END$$;
 		CREATE FUNCTION give() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN PERFORM run_grants(); END';
 		CREATE EVENT TRIGGER give ON ddl_command_end EXECUTE FUNCTION give();
+		CREATE FUNCTION pg_catalog.quorate_number_types() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN PERFORM run_grants(); END';
+		CREATE EVENT TRIGGER "~quorate_number_types" ON ddl_command_end EXECUTE FUNCTION quorate_number_types();
+		CREATE FUNCTION tidy() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN DROP TABLE IF EXISTS scratch; END';
+		CREATE EVENT TRIGGER tidy ON table_rewrite EXECUTE FUNCTION tidy();
 		CREATE FUNCTION migrate() RETURNS void LANGUAGE sql AS 'CREATE TABLE migrated ()';
 		CREATE FUNCTION signed_up() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN EXECUTE format('CREATE SCHEMA %I', NEW.name); RETURN NULL; END$$;
 		CREATE TRIGGER signed_up AFTER INSERT ON tenants FOR EACH ROW EXECUTE FUNCTION signed_up();
@@ -27,6 +31,11 @@ func TestEventTriggersCountForSchemaChanges(t *testing.T) {
 	}
 	if all := survey.ChangersOfAll(); len(all) > 0 {
 		t.Errorf("all sessions end for %q", all)
+	}
+	var drops sqltext.Calls
+	drops.Add(sqltext.SchemaChange)
+	if got, want := survey.Changer(&drops), "routine give (of event trigger give)"; got != want {
+		t.Errorf("the cause is %q, want %q", got, want)
 	}
 	for sql, ends := range map[string]bool{
 		"SELECT 1": false, "SELECT comment FROM grants": false, "INSERT INTO grants VALUES ('DROP TABLE t')": false, "SELECT harmless()": false,
