@@ -92,7 +92,8 @@ func (s *session) generate() (all []pgproto3.FrontendMessage) {
 			{parse, &pgproto3.Sync{}, bind, execute}, {&pgproto3.Sync{}}, {&pgproto3.Sync{}}, {&pgproto3.Query{String: command() + ";" + command()}},
 			{&pgproto3.Parse{Query: command()}, &pgproto3.Bind{}, &pgproto3.Execute{}, &pgproto3.Close{ObjectType: 'S'}}}...)...)
 	}
-	return append(all, &pgproto3.Sync{})
+	// After a Query that follows an Execute without a Sync, PostgreSQL 18 fails the next request with XX000. That must not be the comparison.
+	return append(all, &pgproto3.Sync{}, &pgproto3.Describe{ObjectType: 'P', Name: "none"}, &pgproto3.Sync{})
 }
 
 // enter gives the table a message, and returns the texts of its candidates.
