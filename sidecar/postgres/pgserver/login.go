@@ -167,6 +167,9 @@ func readInitial(ctx context.Context, conn *pgx.Conn) ([]Default, error) {
 		return nil, err
 	}
 	arguments, err := pgsession.CommandLine(ctx, conn)
+	if _, refused := errors.AsType[*pgconn.PgError](err); refused { // A server whose files cannot be read must still take logins.
+		return all, nil
+	}
 	for name, value := range arguments {
 		if initialSettings.MatchString(name) {
 			all = append(all, Default{Name: name, Value: value})
