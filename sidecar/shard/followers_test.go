@@ -114,7 +114,7 @@ func TestAppliedElsewhere(t *testing.T) {
 		{"the slowest counts", []string{"r1", "r2", "r3"}, peers(110, 103), false, 39, "r3"},
 		{"a region that is replaced has what either replica has", []string{"r3"}, peers(0, 103, 105), false, 59, "r3"},
 		{"nothing is heard of a region that is new", []string{"r3"}, peers(110), false, 0, "r3"},
-		{"whoever does not lead hears nothing", []string{"r2"}, peers(), false, 0, "r2"},
+		{"a follower hears nothing", []string{"r2"}, peers(), false, 0, "r2"},
 		{"and keeps nobody waiting", []string{"r2"}, peers(), true, math.MaxUint64, ""},
 		{"what lies below the log is not known", []string{"r2"}, peers(99), false, 0, "r2"},
 		{"this region alone", []string{"r1"}, peers(0, 0), false, math.MaxUint64, ""},

@@ -97,7 +97,7 @@ func (w *confirmedWait) explain() {
 	waits := &s.set.waits
 	waits.parts = waits.recorder.Explain(waits.parts[:0], &c.Commit)
 	s.commits.recent.Explained(w.slot, recent.ExplanationOf(waits.parts, c.Traced))
-	if c.Traced { // Few untraced commits need their parts again, and these are explained anew.
+	if c.Traced { // Few untraced commits need their parts again, and these are explained again.
 		w.parts = slices.Clone(waits.parts)
 	}
 }

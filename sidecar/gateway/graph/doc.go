@@ -11,7 +11,7 @@
 //
 //   - A Graph does not change once it is made, so all sessions share it.
 //   - The versions and the rows of one reading come from one snapshot.
-//   - A row depends only on catalog rows that count in the version of its part. Whoever adds a kind of row must keep that true.
+//   - A row depends only on catalog rows that count in the version of its part. A new kind of row must keep that true.
 //   - After a restart of the server, and in another server or database, all parts have other versions.
 //   - A Reader locks no table of the application. Only ReadDeep does.
 //   - Regions of different releases exchange the rows (Graph.Fields). So a kind of row keeps its meaning, and unknown kinds are ignored.
